@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
-from claudebench.work.domains.backlog.suspensions import store_answer, store_question
 from claudebench.work.domains.changes import model, pull_requests
 from claudebench.work.domains.changes.store import ChangeStore
 from claudebench.work.domains.changes.takeovers import ChangeTakeOverRequest, TakeoverStore
@@ -113,12 +112,12 @@ class PullLedger:
 
     async def ask(self, n: int, kind: str = "question") -> None:
         """End an attempt with a question."""
-        await store_question(self.ledger.tasks, self.origin, n, (WORKER, ""), "The name is right.", kind=kind)
+        await self.ledger.suspensions.ask(self.origin, n, (WORKER, ""), "The name is right.", kind)
 
     async def answer(self, n: int, *, accept: bool = False) -> None:
         """Answer a task's question."""
-        await store_answer(
-            self.ledger.tasks, self.origin, TaskAnswerRequest(id=f"t-{n}", text="Yes", accept=accept), "ada"
+        await self.ledger.suspensions.answer(
+            self.origin, TaskAnswerRequest(id=f"t-{n}", text="Yes", accept=accept), "ada"
         )
 
     async def take_over(self, n: int) -> None:

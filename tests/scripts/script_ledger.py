@@ -16,6 +16,7 @@ from claudebench.core.domains.tasks.store import TaskStore
 from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
+from claudebench.work.domains.backlog.suspensions import SuspensionStore
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -44,6 +45,7 @@ class Ledger:
         self.workspace = workspace
         self.now_ms = BEGINNING_MS
         self.tasks = TaskStore(connection, queue_max, priority_aging=priority_aging)
+        self.suspensions = SuspensionStore(connection)
         self.instances = InstanceStore(connection)
 
     async def begin(self) -> None:

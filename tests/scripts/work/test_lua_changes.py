@@ -12,7 +12,6 @@ from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 from claudebench.work.change import OUTCOMES_MAX, ChangeRecord, change_id_of
-from claudebench.work.domains.backlog.suspensions import store_answer, store_question
 from claudebench.work.domains.changes import model
 from claudebench.work.domains.changes.store import ChangeStore
 
@@ -100,13 +99,11 @@ class ChangeLedger:
     async def ask(self, n: int, kind: str = "question") -> None:
         """Let the worker suspend a task with a question."""
         await self.start(n)
-        await store_question(self.ledger.tasks, self.ledger.origin(WORKER), n, (WORKER, ""), "Which name?", kind=kind)
+        await self.ledger.suspensions.ask(self.ledger.origin(WORKER), n, (WORKER, ""), "Which name?", kind)
 
     async def answer(self, n: int, **fields: Any) -> None:
         """Answer a task's question."""
-        await store_answer(
-            self.ledger.tasks, self.ledger.origin(), TaskAnswerRequest(id=f"t-{n}", **fields), "operator"
-        )
+        await self.ledger.suspensions.answer(self.ledger.origin(), TaskAnswerRequest(id=f"t-{n}", **fields), "operator")
 
     async def get(self, n: int, *, diff: bool = False) -> ChangeRecord:
         """Return a change."""

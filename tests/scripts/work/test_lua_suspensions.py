@@ -8,7 +8,6 @@ from tests.scripts import invariants
 from tests.scripts.script_ledger import MINUTE
 
 from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
-from claudebench.work.domains.backlog.suspensions import store_answer, store_question
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
@@ -20,14 +19,14 @@ async def test_a_question_outlasts_its_worker_and_the_lease(ledger: Ledger) -> N
     for _ in range(5):
         n = await ledger.create(timeout_ms=1_000)
         await ledger.claimed("w", lease_ms=1_000)
-        await store_question(ledger.tasks, ledger.origin("w"), n, ("w", "1"), "Which one?", kind="no change")
+        await ledger.suspensions.ask(ledger.origin("w"), n, ("w", "1"), "Which one?", "no change")
     await ledger.advance(MINUTE)
     await ledger.register("other")
 
     assert await ledger.claim("other") == []
     await invariants.check(ledger.connection, ledger.workspace)
-    await store_answer(ledger.tasks, ledger.origin(), TaskAnswerRequest(id="t-1", text="This one"), "operator")
-    await store_answer(ledger.tasks, ledger.origin(), TaskAnswerRequest(id="t-2", accept=True), "operator")
+    await ledger.suspensions.answer(ledger.origin(), TaskAnswerRequest(id="t-1", text="This one"), "operator")
+    await ledger.suspensions.answer(ledger.origin(), TaskAnswerRequest(id="t-2", accept=True), "operator")
     await ledger.tasks.cancel(ledger.origin(), 3, "no")
     await ledger.tasks.delete(ledger.origin(), 4)
 

@@ -1,7 +1,7 @@
-"""The Lua that several domains share: the state machine of tasks, the liveness of instances, and what ends with them.
+"""The Lua that several domains share: the state machine of tasks, and the liveness of instances.
 
-These files are parts: a script includes them with `uses` (`core/store/script.py`). One script must change a task, its
-owner and the owner's files together, so they cannot belong to one domain. `docs/explanation/ledger.md` has the rules.
+These files are parts: a script includes them with `uses` (`core/store/script.py`). One script must change a task and
+its owner together, so they cannot belong to one domain. `docs/explanation/ledger.md` has the rules.
 
 All scripts use these short names:
 

@@ -1,1 +1,1 @@
-"""Issues as tasks, why a task waits, and what needs the user."""
+"""The backlog: issues, comments, an agent's questions, why a task waits, and what needs the user."""

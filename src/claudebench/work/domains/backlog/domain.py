@@ -13,6 +13,7 @@ DOMAIN = Domain(
     modules=(comments, suspensions, issues, explanation, problems),
     services=lambda server: (
         comments.CommentStore(server.connection),
+        suspensions.SuspensionStore(server.connection),
         issues.IssueStore(server[TaskStore]),
         explanation.ExplanationStore(server.connection),
         problems.ProblemStore(server.connection),

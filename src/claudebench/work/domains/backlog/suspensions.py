@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -22,6 +23,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 
 if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
 ASK = LuaScript(__package__, "ask")
@@ -29,22 +31,23 @@ ANSWER = LuaScript(__package__, "answer")
 SCRIPTS = (ASK, ANSWER)
 
 
-async def store_question(
-    tasks: TaskStore, origin: Origin, n: int, fence: tuple[str, str], text: str, *, kind: str
-) -> Change[model.Task]:
-    """Release a task until a user has answered the question `text`."""
-    return read_task_change(await tasks.connection.change(ASK, origin, n, *fence, msgspec.json.encode(text), kind))
+@dataclass(frozen=True, slots=True)
+class SuspensionStore:
+    """Stores the questions for which tasks wait, and their answers."""
 
+    connection: Connection
 
-async def store_answer(
-    tasks: TaskStore, origin: Origin, request: model.TaskAnswerRequest, by: str
-) -> Change[model.Task]:
-    """Store the answer of the user `by`. The task can then be claimed again, or is completed with `accept`."""
-    n = model.task_number(request.id)
-    epoch = "" if request.epoch is None else request.epoch
-    text = msgspec.json.encode(request.text) if request.text else ""
-    flags = (int(request.accept), int(request.without_work))
-    return read_task_change(await tasks.connection.change(ANSWER, origin, n, epoch, by, text, *flags))
+    async def ask(self, origin: Origin, n: int, fence: tuple[str, str], text: str, kind: str) -> Change[model.Task]:
+        """Release a task until a user has answered the question `text`."""
+        return read_task_change(await self.connection.change(ASK, origin, n, *fence, msgspec.json.encode(text), kind))
+
+    async def answer(self, origin: Origin, request: model.TaskAnswerRequest, by: str) -> Change[model.Task]:
+        """Store the answer of the user `by`. The task can then be claimed again, or is completed with `accept`."""
+        n = model.task_number(request.id)
+        epoch = "" if request.epoch is None else request.epoch
+        text = msgspec.json.encode(request.text) if request.text else ""
+        flags = (int(request.accept), int(request.without_work))
+        return read_task_change(await self.connection.change(ANSWER, origin, n, epoch, by, text, *flags))
 
 
 class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
@@ -58,22 +61,20 @@ class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
 
 
 @handler("task.ask", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
-async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> model.Task:
+async def ask(request: TaskAskRequest, context: Context, store: SuspensionStore) -> model.Task:
     """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
     origin = context.origin(request.instance_id or "")
     question = masked(request.question)
-    return context.record_change(
-        await store_question(tasks, origin, request.number, request.fence, question, kind=request.kind)
-    )
+    return context.record_change(await store.ask(origin, request.number, request.fence, question, request.kind))
 
 
 @handler("task.answer", consistency=Consistency.LINEARIZABLE, right="answer")
-async def answer(request: model.TaskAnswerRequest, context: Context, tasks: TaskStore) -> model.Task:
+async def answer(request: model.TaskAnswerRequest, context: Context, store: SuspensionStore) -> model.Task:
     """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
     if request.text:
         request.text = masked(request.text)
     return context.record_change(
-        await store_answer(tasks, context.origin(), request, context.identity.name_author(instance=""))
+        await store.answer(context.origin(), request, context.identity.name_author(instance=""))
     )
 
 
