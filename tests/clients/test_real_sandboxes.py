@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 from typing import TYPE_CHECKING, Any
 
@@ -21,7 +20,6 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 pytestmark = pytest.mark.clients
-needs_bubblewrap = pytest.mark.skipif(not all(map(shutil.which, ("bwrap", "socat"))), reason="needs bwrap and socat")
 CLAUDE = "claude-code"
 SHORT_PATHS = {"TMPDIR": "/tmp"}  # the sandbox of Claude Code does not start if the paths of its sockets are too long
 SHOW_NAMESPACE = "readlink /proc/self/ns/mnt"
@@ -76,7 +74,8 @@ async def test_codex_runs_a_command_in_its_sandbox(user: User) -> None:
         assert (await sandbox_of("codex", user)).startswith("off; ")
 
 
-@needs_bubblewrap
+@pytest.mark.needs("bwrap")
+@pytest.mark.needs("socat")
 @pytest.mark.parametrize("agent", [CLAUDE, "codex", "gemini"])
 async def test_the_guard_works_with_a_sandbox(agent: str, user: User, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the sandbox is switched on after `init`, commands run in it, the guard denies, and the tools work."""
@@ -93,7 +92,8 @@ async def test_the_guard_works_with_a_sandbox(agent: str, user: User, monkeypatc
     assert "add_tasks" in api.results[2]
 
 
-@needs_bubblewrap
+@pytest.mark.needs("bwrap")
+@pytest.mark.needs("socat")
 async def test_a_confined_command_cannot_become_the_operator(user: User, server: Server) -> None:
     """A script in the sandbox of a worker's Claude Code reaches the server, but cannot read the operator token."""
     user.variables |= SHORT_PATHS
@@ -112,7 +112,8 @@ async def test_a_confined_command_cannot_become_the_operator(user: User, server:
     assert (server.data_dir / "token").read_text().strip() not in api.results[0]
 
 
-@needs_bubblewrap
+@pytest.mark.needs("bwrap")
+@pytest.mark.needs("socat")
 async def test_an_update_lets_the_hooks_pass_the_sandbox(user: User, server: Server) -> None:
     """`doctor` finds that a sandbox blocks the hooks of a former version, and `restart` corrects it."""
     user.variables |= SHORT_PATHS | {"CLAUDEBENCH_PORT": str(server.port)}  # the default one may be that of the week
