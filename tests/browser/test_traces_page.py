@@ -24,4 +24,4 @@ async def test_an_open_page_keeps_a_trace_that_the_server_forgets(page: Page) ->
     await page.route(f"**/traces/{TRACE}", lambda route: route.fulfill(body=forgotten, content_type="text/html"))
     await expect(page).to_have_title(re.compile("^Forgotten"))
 
-    await expect(page.get_by_role("row", name="tasks.comment")).to_be_visible()
+    await expect(page.get_by_role("row", name="backlog.comment")).to_be_visible()
