@@ -407,7 +407,9 @@ async def leave_redis_orphan(path: Path) -> asyncio.subprocess.Process:
         await store.start()
         assert store._restart_task
         assert store._process
+        assert store._fsync_thread
         store._restart_task.cancel()
+        store._fsync_thread.stop()
         return store._process
 
 
