@@ -41,6 +41,8 @@ TASK_HOOKS = frozenset({
 TASK_RIGHTS = TASK_COMMANDS | TASK_TOOLS | TASK_HOOKS
 SANDBOX_ROLE = "sandbox"
 """The role of a worker with a sandbox. Tasks that a sandboxed agent has written require it."""
+CHECKOUT_ROLE_PREFIX = "checkout."
+"""Begins the role of the agent sessions in one checkout. Tasks that were made from their todos require it."""
 OWNER = "owner"
 """The name that is shown and typed for the owner, who has no member name."""
 EVERYBODY = "all"

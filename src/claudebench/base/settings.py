@@ -152,6 +152,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         int,
         Meta(ge=1, le=2**30, description="size of `record.db` in MB above which its oldest rows are deleted earlier"),
     ] = 1024
+    todo_tasks: Annotated[
+        Literal["on", "off"],
+        Meta(description="make a task of each todo of an agent, so that another agent can continue if it dies"),
+    ] = "off"
     undo: Annotated[
         Literal["on", "off"],
         Meta(description="save the files of a checkout before an agent changes them, for `claudebench undo`"),

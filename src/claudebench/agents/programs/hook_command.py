@@ -63,9 +63,8 @@ def _handle_event(arguments: list[str]) -> int:
     agent = options.get("--agent", "")
     url = options.get("--url", DEFAULT_URL).rstrip("/")
     event = sys.stdin.buffer.read(STDIN_BYTES_MAX)
-    if agent == "copilot" and event.startswith(b'{"'):  # the server finds the transcript there
-        home = os.environ.get("COPILOT_HOME") or f"{os.environ.get('HOME')}/.copilot"
-        event = b'{"copilot_home":%s,%s' % (encode(home), event[1:])
+    if agent == "copilot" and event.startswith(b'{"'):
+        event = _extend_copilot_event(event)
     until_s = monotonic() + int(options.get("--wait", 0))
 
     def forward() -> int:
@@ -82,6 +81,20 @@ def _handle_event(arguments: list[str]) -> int:
             return _handle_failure(agent, event, url, options, retry=forward, error=error)
     except Exception as error:  # noqa: BLE001 - Gemini runs the call after every exit code but BLOCKED
         return _deny(agent, f"ClaudeBench cannot check this call ({error}); run: claudebench doctor")
+
+
+def _extend_copilot_event(event: bytes) -> bytes:
+    """Add Copilot's folder, in which the server finds the transcript, and after its tool `sql` the session's todos."""
+    home = os.environ.get("COPILOT_HOME") or f"{os.environ.get('HOME')}/.copilot"
+    added: dict[str, object] = {"copilot_home": home}
+    fields = _decode_or_empty(event) if b'"sql"' in event else {}
+    if fields.get("hook_event_name") == "PostToolUse" and fields.get("tool_name") == "sql":
+        from claudebench.agents.programs.copilot_todos import read_todos  # noqa: PLC0415 - sqlite3 is slow to import
+
+        todos = read_todos(f"{home}/session-state/{fields.get('session_id')}/session.db")
+        if todos is not None:
+            added["claudebench_todos"] = todos
+    return b"%s,%s" % (encode(added)[:-1], event[1:])
 
 
 def _count_last_requests(event: bytes, agent: str, url: str) -> None:

@@ -20,8 +20,13 @@ PROOF = " && echo check passed"
 _GEMINI_SUCCESS = re.compile(
     r"(<untrusted_context>\n)?Output: (?!.*\n(Exit Code|Signal|Error|Background PIDs): )", re.DOTALL
 )
-_TODO_LISTS = {"TodoWrite": "content", "todowrite": "content", "write_todos": "description"}
-"""Tools that write a whole list, and the field that holds the text of an item."""
+_TODO_LISTS = {
+    "TodoWrite": ("todos", "content"),
+    "todowrite": ("todos", "content"),
+    "write_todos": ("todos", "description"),
+    "update_plan": ("plan", "step"),
+}
+"""Tools that write a whole list: the parameter that has the list, and the field that has the text of an item."""
 _TODO_STATUSES = ("pending", "in_progress", "completed")
 _REMOVED = ("cancelled", "deleted")
 _COMMON_FIELDS = {"session_id": "sessionId", "cwd": "cwd", "tool_use_id": "toolUseId"}
@@ -183,12 +188,19 @@ def _todos_of(event: Json) -> list[Json] | None:
     tool = str(event.get("tool_name"))
     params = event.get("tool_input")
     response = event.get("tool_response")
-    if tool in _TODO_LISTS and isinstance(params, dict) and isinstance(params.get("todos"), list):
-        todos = [todo for todo in params["todos"] if isinstance(todo, dict) and todo.get("status") not in _REMOVED]
-        return [_todo({**todo, "id": None}, _TODO_LISTS[tool]) for todo in todos]
-    if tool == "TaskUpdate" and isinstance(params, dict):
+    if not isinstance(params, dict):
+        return None
+    if tool in _TODO_LISTS:
+        list_field, text_field = _TODO_LISTS[tool]
+        todos = params.get(list_field)
+        if not isinstance(todos, list):
+            return None
+        return [
+            _todo(todo, text_field) for todo in todos if isinstance(todo, dict) and todo.get("status") not in _REMOVED
+        ]
+    if tool == "TaskUpdate" and isinstance(response, dict) and response.get("success"):
         return [_todo({**params, "id": params.get("taskId")}, "subject")]
-    if tool == "TaskCreate" and isinstance(params, dict) and isinstance(response, dict):
+    if tool == "TaskCreate" and isinstance(response, dict):
         created = response.get("task")
         return [_todo({**params, **created, "status": "pending"}, "subject")] if isinstance(created, dict) else None
     return None
@@ -201,9 +213,10 @@ def _todo(native_todo: Json, text_field: str) -> Json:
         "id": native_todo.get("id"),
         "content": native_todo.get(text_field),
         "activeForm": native_todo.get("activeForm"),
+        "description": native_todo.get("description") if text_field != "description" else None,
     }
     if status in _REMOVED:
         todo["removed"] = True
     elif status is not None:
         todo["status"] = status if status in _TODO_STATUSES else "pending"
-    return {name: value for name, value in todo.items() if value is not None}
+    return {name: value for name, value in todo.items() if value}

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import os
 import posixpath
+import re
 from functools import lru_cache
+from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.base.identity import CHECKOUT_ROLE_PREFIX
 from claudebench.base.machine.repository import find_repository
 from claudebench.base.machine.spelling import fold, ignores_case, stored_name, stored_path
-from claudebench.core.threads import ThreadedFunction
+from claudebench.core.threads import ThreadedFunction, ThreadsBusy
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -25,6 +28,8 @@ if TYPE_CHECKING:
 CACHED_S = 60.0
 CACHED_MAX = 10_000  # directories
 SPELLINGS_MAX = 50_000
+ROLE_NAME_MAX = 40  # characters
+_INVALID_IN_ROLE = re.compile(r"[^A-Za-z0-9_-]+")
 
 
 class FileLocation(NamedTuple):
@@ -122,6 +127,20 @@ class CheckoutFinder:
                 del self._cached[oldest]
                 self._caseless.discard(oldest)
         return [located[path] for path in directories]
+
+    async def find_role(self, directory: str, address: str) -> str:
+        """Return the role of the sessions in a directory's checkout, such as `checkout.shop.3fa2c1d4`.
+
+        It is '' while the disk does not respond.
+        """
+        try:
+            (location,) = await self.locate([directory], address)
+        except ThreadsBusy:
+            return ""
+        _, checkout = location.workplace
+        name = _INVALID_IN_ROLE.sub("-", posixpath.basename(checkout))[:ROLE_NAME_MAX]
+        digest = sha256(checkout.encode()).hexdigest()[:8]
+        return f"{CHECKOUT_ROLE_PREFIX}{name}.{digest}"
 
     def _locate_all(self, directories: Iterable[str]) -> dict[str, FileLocation]:
         return {path: self._locate(path) for path in directories}

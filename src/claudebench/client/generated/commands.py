@@ -610,23 +610,24 @@ class HookCommands(CommandGroup):
     def todo_change(
         self, todos: Sequence[TodoChange], *, session_id: str | None = None, instance_id: str | None = None,
         cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
-        **options: Unpack[CallOptions],
+        worker_task: str | None = None, **options: Unpack[CallOptions],
     ) -> HookProcessed:
         """Copy the changes that an agent made to single todos of its list."""
         return self._run(
             "hook.todo_change", HookProcessed, options, todos=todos, sessionId=session_id, instanceId=instance_id,
-            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id, workerTask=worker_task,
         )
 
     def todo_write(
         self, todos: Sequence[Todo], *, session_id: str | None = None, instance_id: str | None = None,
         cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
-        **options: Unpack[CallOptions],
+        worker_task: str | None = None, **options: Unpack[CallOptions],
     ) -> HookProcessed:
-        """Copy the todo list of an agent. Other agents do not get its todos; `todo.list` shows them."""
+        """Copy the todo list of an agent. With the setting `todo_tasks`, each todo also becomes a task of that agent.
+        """
         return self._run(
             "hook.todo_write", HookProcessed, options, todos=todos, sessionId=session_id, instanceId=instance_id,
-            cwd=cwd, agent=agent, toolUseId=tool_use_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id, workerTask=worker_task,
         )
 
     def user_prompt(
@@ -1386,7 +1387,7 @@ class TodoCommands(CommandGroup):
     """The commands `todo.*`."""
 
     def list(self, **options: Unpack[CallOptions]) -> TodoLists:
-        """Return the todo lists of agent sessions. They are private plans, not shared tasks."""
+        """Return the todo lists of agent sessions, as the agents wrote them."""
         return self._run("todo.list", TodoLists, options)
 
 

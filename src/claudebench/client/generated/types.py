@@ -2581,11 +2581,15 @@ class TimelinePart(ApiType, kw_only=True):
 
 
 class Todo(ApiType, kw_only=True):
-    """An item of an agent's todo list."""
+    """An item of an agent's todo list. Without an id, it is the same todo as long as its content stays the same."""
 
     content: str
     status: str
     active_form: str | None = None
+    id: str | None = None
+    """What the agent calls the todo"""
+    description: str | None = None
+    """Details, for the todo's task"""
 
 
 class TodoChange(ApiType, kw_only=True):
@@ -2596,6 +2600,8 @@ class TodoChange(ApiType, kw_only=True):
     content: str | None = None
     status: str | None = None
     active_form: str | None = None
+    description: str | None = None
+    """Details, for the todo's task"""
     removed: bool = False
     """Whether the todo was deleted"""
 

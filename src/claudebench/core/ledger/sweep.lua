@@ -106,7 +106,7 @@ local function declare_dead(i, budget)
   if redis.call('EXISTS', k_held(i)) == 0 then redis.call('ZREM', k_alive, i) end
   if was_online then
     redis.call('ZADD', k_offline, now_ms, i)
-    after_instance_ended(i)
+    after_instance_ended(i, true)
     emit('instance.offline', i, '{"instanceId":"' .. i .. '","released":[' .. table.concat(released, ',') .. ']}')
   end
   return #held

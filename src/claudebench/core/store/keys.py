@@ -181,7 +181,8 @@ KEYS: dict[str, Key] = {
             "todos",
             "todos:{i}",
             "hash",
-            "An instance's todos: id -> todo (MessagePack). At most 1,000, kept for 7 days.",
+            "An instance's todos: id -> todo (MessagePack). At most 1,000. They are kept for 7 days, counted from the "
+            "instance's end if they have tasks.",
         ),
         Key("todolists", "todolists", "zset", "Todo lists: instance -> when its todos last changed. At most 1,000."),
         Key("sessions", "sessions", "hash", "Agent sessions: the agent's own session id -> instance."),

@@ -39,7 +39,9 @@ _warn = ThrottledLog.to_log("warning")
 ADAPTERS: dict[str, Adapter] = {name: import_module(f"{agent.package}.adapter") for name, agent in KNOWN_AGENTS.items()}
 BEGINNINGS = frozenset({"hook.session_start", "hook.user_prompt", "hook.pre_tool"})
 """Commands that only a running session sends. All others can arrive after its end."""
-WITH_WORKER_TASK = frozenset({"hook.session_start", "hook.pre_tool", "hook.permission_request"})
+WITH_WORKER_TASK = frozenset(
+    {"hook.session_start", "hook.pre_tool", "hook.permission_request", "hook.todo_write", "hook.todo_change"}
+)
 # The sender repeats its token counts until a reply confirms them in this field. A reply waits CONFIRM_S for that.
 CONFIRM_FIELD = "claudebench_confirm"
 CONFIRM_S = 0.25

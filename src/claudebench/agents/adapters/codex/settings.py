@@ -32,6 +32,7 @@ FOLDER = KNOWN_AGENTS[AGENT].project_folder
 CONFIG = "config.toml"
 PASSED_VARIABLES = ["CLAUDEBENCH_TASK", "TRACEPARENT"]  # Codex passes only a few others, such as PATH
 TIMEOUT_S = 20
+END_TIMEOUT_S = 3  # the most that Codex allows for SessionEnd
 WAITS_S = {"PreToolUse": APPROVAL_WAIT_S, "PermissionRequest": APPROVAL_WAIT_S}
 """How much longer the events can be held until a user has approved a call."""
 DECIDING_EVENT = "PreToolUse"
@@ -100,10 +101,13 @@ def add_guard(text: str, link: ServerLink) -> str:
 
 def hooks(link: ServerLink) -> HookGroups:
     """Return the hooks of all events."""
-    return {
+    groups: HookGroups = {
         event: [{"hooks": [_hook(event, values, blocks=link.is_required and event == DECIDING_EVENT)]}]
         for event, values in HOOK_INPUTS.items()
     }
+    # Codex calls no MCP tool at the end of a session. Without this hook, an orderly exit would look like a crash.
+    end = {"type": "command", "command": link.hook_line(AGENT), "timeout": END_TIMEOUT_S}
+    return groups | {"SessionEnd": [{"hooks": [end]}]}
 
 
 def _hook(event: str, values: dict[str, str], *, blocks: bool) -> Json:

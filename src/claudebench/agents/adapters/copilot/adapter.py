@@ -25,6 +25,8 @@ TERMINAL = "?can-ask=yes"
 OWN_SERVER = "claudebench"
 SUBAGENT_EVENTS = {"UserPromptSubmit": "SubagentStart", "Stop": "SubagentStop"}
 """What an event means if a subagent sends it."""
+TODOS_FIELD = "claudebench_todos"
+"""The session's todos after a call of the tool `sql`, which `hook_command.py` adds to the event."""
 SUBAGENTS_MAX = 1_000
 _session_by_subagent: dict[str, str] = {}
 """The session of each subagent. An event names only the parent, which can be another subagent."""
@@ -72,6 +74,9 @@ def _translate(event: Json) -> Json:
     elif tool == "write_bash" and isinstance(params, dict):  # of earlier versions
         tool = "write_stdin"
         params = {"chars": str(params.get("input", "")).replace("{enter}", "\n")}
+    elif tool == "sql" and TODOS_FIELD in event:
+        tool = "TodoWrite"
+        params = {"todos": event[TODOS_FIELD]}
     elif isinstance(tool, str) and "-" in tool:  # only the tools of MCP servers have a hyphen
         server, server_tool = tool.rsplit("-", 1)
         tool = f"mcp__{server}__{server_tool}"

@@ -230,6 +230,11 @@ async function server({ client, directory }) {
       if (type === "session.idle") await bench.endTurn("Interrupt", session) // not Stop: nothing can continue the turn
       if (type === "session.deleted") await bench.endSession(session)
     },
+
+    // Without this, an orderly exit would look like a crash.
+    dispose: async () => {
+      await Promise.all([...bench.starts.keys()].map(bench.endSession))
+    },
   }
 }
 

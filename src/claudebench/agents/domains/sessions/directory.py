@@ -84,11 +84,17 @@ class SessionRegistration:
     """Registers, renames and ends sessions, both in the store and in this server's cache."""
 
     def __init__(
-        self, store: SessionStore, known: KnownSessions, liveness: SessionLiveness, server_workspace: str
+        self,
+        store: SessionStore,
+        known: KnownSessions,
+        liveness: SessionLiveness,
+        checkouts: CheckoutFinder,
+        server_workspace: str,
     ) -> None:
         self._store = store
         self._known = known
         self._liveness = liveness
+        self._checkouts = checkouts
         self._server_workspace = server_workspace
         # In progress, by session and subagent id.
         self._registrations: dict[tuple[str, str], asyncio.Task[Session]] = {}
@@ -227,6 +233,7 @@ class SessionRegistration:
         `parent` is the instance of a subagent's session. `former_id` is the placeholder id of an unnamed session.
         """
         clues = request.clues
+        host = request.who.name_host(request.who.address)
         spec = SessionSpec(
             workspace=workspace,
             agent=_INVALID_IN_NAME.sub("-", clues.agent[:AGENT_MAX].lower()).strip("-") or "agent",
@@ -238,6 +245,7 @@ class SessionRegistration:
             machine=clues.machine,
             process=process,
             started_by=self._find_starter(process, workspace) if process else "",
+            role=await self._checkouts.find_role(clues.cwd, host) if clues.cwd else "",
         )
         instance = await self._store.open(spec, request.meta, former_id=former_id, is_late=request.is_late)
         session = Session(workspace, instance, clues.session_id, clues.agent, clues.subagent_id)
@@ -276,7 +284,7 @@ class SessionDirectory:
         self._store = store
         self._known = KnownSessions(on_end)
         self._liveness = SessionLiveness(store, self._known)
-        self._registration = SessionRegistration(store, self._known, self._liveness, server_workspace)
+        self._registration = SessionRegistration(store, self._known, self._liveness, checkouts, server_workspace)
         self._activity = ActivityWriter(store, checkouts, on_gone=self._known.set_ended)
         self.calls = self._activity.running
         self.attempts = self._registration.attempts

@@ -43,7 +43,7 @@ def _services(server: Services) -> Iterable[object]:
         task_store.SessionTaskStore(server.connection, server.settings.priority_aging),
         reports.RunReports(server.connection),
         instructions.InstructionStore(server.connection),
-        todos.TodoStore(server.connection),
+        todos.TodoStore(server.connection, checkouts, server.settings),
         waking.WakeStore(server.connection),
     )
 

@@ -58,6 +58,7 @@ class SessionSpec(NamedTuple):
     """What is stored about a session or a subagent. `parent` is the instance of a subagent's session.
 
     `started_by` is the session whose tool call has started the process, as `session in workspace` if it has another.
+    `role` is the role of its checkout, see `CheckoutFinder.find_role`.
     """
 
     workspace: str
@@ -70,6 +71,7 @@ class SessionSpec(NamedTuple):
     process: Process | None = None
     started_by: str = ""
     machine: str = ""
+    role: str = ""
 
 
 class Presence(NamedTuple):
@@ -149,6 +151,7 @@ class SessionStore:
             _encode(details),
             str(spec.process or ""),
             spec.started_by,
+            f",{spec.role},",
             SESSION_TIMEOUT_MS,
             int(is_late),
             int(is_person),

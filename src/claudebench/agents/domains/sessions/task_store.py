@@ -44,6 +44,14 @@ class _SessionDirectory(msgspec.Struct):
 _decode_place = msgspec.json.Decoder(_SessionDirectory).decode
 
 
+class PlanStep(NamedTuple):
+    """A todo of the list that a task was made from. `status` is that of the todo's task."""
+
+    content: str
+    status: str
+    is_this_task: bool
+
+
 class Handover(NamedTuple):
     """A task that a session works on, its comments, and the memory of the session that had it before.
 
@@ -62,6 +70,7 @@ class Handover(NamedTuple):
     former_directory: str = ""
     is_repeated: bool = False
     instructions: str = ""
+    plan: Sequence[PlanStep] = ()
 
 
 class WrittenText(NamedTuple):
@@ -113,7 +122,8 @@ class SessionTaskStore:
         if not number:
             return Change(position.decode(), NoFreeTask(*fields))
         # The first six fields are the task. `sessions` has the details of its former holder and of this session.
-        comments, former, began_ms, ended_ms, memory, description, *sessions, is_repeated, instructions = fields[6:]
+        comments, former, began_ms, ended_ms, memory, description, *sessions = fields[6:-3]
+        is_repeated, instructions, plan = fields[-3:]
         former_directory, directory = (_decode_place(details or b"{}").directory for details in sessions)
         handover = Handover(
             read_task(number, StoredTask(*fields[:6])),
@@ -126,6 +136,9 @@ class SessionTaskStore:
             former_directory="" if _is_same_tree(former_directory, directory) else former_directory,
             is_repeated=bool(is_repeated),
             instructions="\n".join(frame_rows(instructions)),
+            plan=[
+                PlanStep(text.decode(errors="ignore"), status.decode(), bool(is_this)) for text, status, is_this in plan
+            ],
         )
         return Change(position.decode(), handover)
 
@@ -226,7 +239,7 @@ def frame_rows(rows: Iterable[Sequence[bytes]]) -> list[str]:
 
 
 def earlier_work(handover: Handover) -> str:
-    """Return the comments on a task, and what its former session touched while it had the task."""
+    """Return the comments on a task, the todo list that it comes from, and what its former session touched."""
     comments = (f"{comment.by}: {comment}" for comment in map(_decode_memory, handover.comments))
     entries = (
         entry for entry in map(_decode_memory, handover.memory) if handover.began_ms <= entry.at <= handover.ended_ms
@@ -235,7 +248,15 @@ def earlier_work(handover: Handover) -> str:
     if handover.former_directory and facts:
         directory = quote_name(handover.former_directory)
         facts.insert(0, f"{handover.former} worked in {directory}; look there for changes without a commit")
-    return join_lines((*comments, *facts))
+    return join_lines((*comments, *_describe_plan(handover.plan), *facts))
+
+
+def _describe_plan(plan: Sequence[PlanStep]) -> Iterator[str]:
+    if plan:
+        yield "This task is a step of an agent's todo list. Do only this step, because the others are separate tasks:"
+    for step in plan:
+        state = "your task" if step.is_this_task else step.status.replace("_", " ")
+        yield f"- {step.content} ({state})"
 
 
 def describe_work(instance: str, work: SessionWork) -> str:

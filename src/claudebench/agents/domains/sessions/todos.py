@@ -1,19 +1,26 @@
-"""The todo lists of agents: the private plan of one session, which its own tool writes.
+"""The todo lists of agents: the plan of one session, which its own tool writes.
 
-A todo is not a task. No other agent gets it, it has no holder and no attempts, it is in no queue and no count, and it
-ends with its session. The server keeps a copy, so that people see how far an agent is.
+The server keeps a copy, so that people see how far an agent is. By default a todo is private, and ends with its
+session. With the setting `todo_tasks`, the script that stores the list also makes a task of each todo, as the
+assessment's `TodoWriteHandler` does. The task is assigned to the session, and follows the todo. It requires the role of
+the session's checkout, so if the session dies, only another session in that checkout can take it.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from hashlib import sha256
+from typing import TYPE_CHECKING, Annotated, Literal, cast
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.agents.domains.hooks.model import HookProcessed, HookRequest
+from claudebench.base.identity import member_of
 from claudebench.base.secrets.redaction import mask_json
+from claudebench.core.domains.tasks.model import DESCRIPTION_MAX, QUEUE_MAX, TEXT_MAX, TaskCreateRequest, TaskId
+from claudebench.core.domains.tasks.stored_task import TaskToCreate, task_to_create
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import UNLIMITED
@@ -24,6 +31,11 @@ from claudebench.core.rpc.validation import check_size
 from claudebench.core.store.script import LuaScript
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.agents.protocol.adapter import Json
+    from claudebench.agents.repository.checkouts import CheckoutFinder
+    from claudebench.base.settings import Settings
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
@@ -33,39 +45,48 @@ SCRIPTS = (WRITE, LISTS)
 TODOS_MAX = 1_000
 TodoStatus = Literal["pending", "in_progress", "completed"]
 TodoText = Annotated[str, Meta(min_length=1)]
+TodoId = Annotated[str, Meta(min_length=1, max_length=100, description="What the agent calls the todo")]
+TodoDescription = Annotated[str, Meta(description="Details, for the todo's task")]
 LISTS_MAX = 50
-_FIELDS = ("content", "status", "activeForm")
 TODOS_BYTES_MAX = 262_144
-REASON = "the agent owns its list, and the server keeps a copy"
+REASON = "the agent owns its list, and the server keeps its copy and its tasks in step"
 
 _encode = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
-_unpack = msgspec.msgpack.Decoder(list[str]).decode
 
 
 class Todo(msgspec.Struct, rename="camel"):
-    """An item of an agent's todo list."""
+    """An item of an agent's todo list. Without an id, it is the same todo as long as its content stays the same."""
 
     content: TodoText
     status: TodoStatus
     active_form: TodoText | UnsetType = UNSET
+    id: TodoId | UnsetType = UNSET
+    description: TodoDescription | UnsetType = UNSET
 
 
 class TodoChange(msgspec.Struct, rename="camel", omit_defaults=True):
     """A change of one todo. Omitted fields keep their values."""
 
-    id: Annotated[str, Meta(min_length=1, max_length=100, description="What the agent calls the todo")]
+    id: TodoId
     content: TodoText | UnsetType = UNSET
     status: TodoStatus | UnsetType = UNSET
     active_form: TodoText | UnsetType = UNSET
+    description: TodoDescription | UnsetType = UNSET
     removed: Annotated[bool, Meta(description="Whether the todo was deleted")] = False
 
 
-class TodoWrite(HookRequest):
+class TodoRequest(HookRequest, kw_only=True):
+    worker_task: Annotated[
+        TaskId | None, Meta(description="Id of the task for which a worker runs the agent; its todos stay private")
+    ] = None
+
+
+class TodoWrite(TodoRequest):
     todos: Annotated[list[Todo], Meta(max_length=TODOS_MAX, description="The whole list")]
 
 
-class TodoChanges(HookRequest):
+class TodoChanges(TodoRequest):
     todos: Annotated[list[TodoChange], Meta(max_length=TODOS_MAX, description="The changed todos")]
 
 
@@ -103,45 +124,98 @@ EVENTS = (
 )
 
 
+class TodoItem(msgspec.Struct, omit_defaults=True):
+    """A written todo as the argument of write.lua. Empty fields keep their stored values.
+
+    The script creates `task` if the todo has none yet. Otherwise it updates the todo's task with `task_text` and
+    `task_description`, which are JSON.
+    """
+
+    id: str
+    is_removed: bool = False
+    content: str = ""
+    status: str = ""
+    active_form: str = ""
+    task: TaskToCreate | None = None
+    task_text: str = ""
+    task_description: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class TodoStore:
     """The todo lists of all workspaces."""
 
     connection: Connection
+    checkouts: CheckoutFinder
+    settings: Settings
 
     async def write(
-        self, origin: Origin, subject: str, todos: list[dict[str, Any]], *, is_change: bool
+        self, origin: Origin, subject: str, todos: list[Json], *, role: str, is_change: bool
     ) -> Change[None]:
         """Replace the list of the actor, or change single todos. A list that stays the same appends no event.
 
-        `todos` has each `Todo` or `TodoChange` as JSON, `subject` is the event's subject.
+        `todos` has each `Todo` or `TodoChange` as JSON, `subject` is the event's subject. With a `role`, each new todo
+        becomes a task that requires it.
         """
-        items = [
-            (todo.get("id", ""), todo.get("removed", False), *(todo.get(name, "") for name in _FIELDS))
-            for todo in todos
-        ]
-        (position,) = await self.connection.change(
-            WRITE, origin, subject, _pack(items), int(is_change), _encode({"todos": todos})
+        member = member_of(origin.actor)
+        items = [_to_item(todo_id, todo, role, member) for todo_id, todo in zip(_list_ids(todos), todos, strict=True)]
+        position, newest_task = await self.connection.change(
+            WRITE,
+            origin,
+            subject,
+            _pack(items),
+            int(is_change),
+            _encode({"todos": todos}),
+            QUEUE_MAX,
+            self.settings.priority_aging,
         )
+        if newest_task:  # so that its number is not used again after a data loss
+            await self.connection.witness.reserve(origin.workspace, newest_task)
         return Change(position.decode(), result=None)
 
     async def lists(self, workspace: str) -> list[SessionTodos]:
         """Return the lists that changed last, at most `LISTS_MAX`."""
         reply = await self.connection.run(LISTS, workspace, LISTS_MAX)
-        return [_read_list(instance, fields) for instance, fields in zip(reply[::2], reply[1::2], strict=True)]
+        return [
+            SessionTodos(instance.decode(), [_read_todo(*row) for row in rows])
+            for instance, rows in zip(reply[::2], reply[1::2], strict=True)
+        ]
 
 
-def _read_list(instance: bytes, fields: list[bytes]) -> SessionTodos:
-    """Decode a session's todos from a flat hash reply, in which ids alternate with the packed values of `_FIELDS`."""
-    items = dict(zip(fields[::2], map(_unpack, fields[1::2]), strict=True))
-    ordered = (items[key] for key in sorted(items, key=_order))
-    todos = [{name: text for name, text in zip(_FIELDS, values, strict=True) if text} for values in ordered]
-    return SessionTodos(instance.decode(), msgspec.convert(todos, list[Todo]))
+def _list_ids(todos: list[Json]) -> Iterator[str]:
+    """Yield the id of each todo. One without an id gets a hash of its text, which is numbered if the text repeats."""
+    repeats: Counter[str] = Counter()
+    for todo in todos:
+        if "id" in todo:
+            yield todo["id"]
+            continue
+        digest = sha256(todo["content"].encode()).hexdigest()[:12]
+        repeats[digest] += 1
+        yield digest if repeats[digest] == 1 else f"{digest}-{repeats[digest]}"
 
 
-def _order(key: bytes) -> tuple[int, bytes]:
-    """Sort `10` after `9`."""
-    return len(key), key
+def _to_item(todo_id: str, todo: Json, role: str, member: str) -> TodoItem:
+    content = todo.get("content", "")
+    text = content[:TEXT_MAX]
+    description = todo.get("description") or (content if content != text else "")
+    description = description[:DESCRIPTION_MAX]
+    item = TodoItem(
+        id=todo_id,
+        is_removed=todo.get("removed", False),
+        content=content,
+        status=todo.get("status", ""),
+        active_form=todo.get("activeForm", ""),
+        task_text=_encode(text).decode() if text else "",
+        task_description=_encode(description).decode() if description else "",
+    )
+    if role and text:
+        request = TaskCreateRequest(text=text, description=description, requires=[role], metadata={"todoId": todo_id})
+        item.task = task_to_create(request, member=member)
+    return item
+
+
+def _read_todo(content: bytes, status: bytes, active_form: bytes) -> Todo:
+    return Todo(content.decode(), cast("TodoStatus", status.decode()), active_form.decode() or UNSET)
 
 
 @handler(
@@ -154,7 +228,7 @@ def _order(key: bytes) -> tuple[int, bytes]:
     policy=UNLIMITED,
 )
 async def todo_write(request: TodoWrite, context: Context, store: TodoStore) -> HookProcessed:
-    """Copy the todo list of an agent. Other agents do not get its todos; `todo.list` shows them."""
+    """Copy the todo list of an agent. With the setting `todo_tasks`, each todo also becomes a task of that agent."""
     return await _write(request, context, store, is_change=False)
 
 
@@ -180,13 +254,17 @@ async def _write(
     todos = mask_json(msgspec.to_builtins(request.todos))
     origin = context.origin(request.instance_id or "")
     subject = request.session_id or request.instance_id or "-"
-    context.record_change(await store.write(origin, subject, todos, is_change=is_change))
+    role = ""
+    is_unattended = request.worker_task or context.identity.task
+    if store.settings.todo_tasks == "on" and not is_unattended:
+        role = await store.checkouts.find_role(request.cwd or "/", context.caller.host)
+    context.record_change(await store.write(origin, subject, todos, role=role, is_change=is_change))
     return HookProcessed(processed=True)
 
 
 @handler("todo.list", right="read", changes=False)
 async def list_(request: TodoListRequest, context: Context, store: TodoStore) -> TodoLists:  # noqa: ARG001
-    """Return the todo lists of agent sessions. They are private plans, not shared tasks."""
+    """Return the todo lists of agent sessions, as the agents wrote them."""
     return TodoLists(await store.lists(context.workspace))
 
 

@@ -155,6 +155,8 @@ class ListedTask(msgspec.Struct, rename="camel", omit_defaults=True):
         state = "waits for others" if self.waits_for else STATES.get(self.status, self.status)
         if self.status == "pending" and (self.run_at or self.type):
             state = f"waits until {self.run_at}" if self.run_at else "waits for a worker program"
+        if self.status == "pending" and self.agent:
+            state = "reserved"
         state = "waits for the user" if self.is_asking else state
         agent = f" by {self.agent}" if self.agent else ""
         activity = f" ({self.activity})" if self.activity else ""

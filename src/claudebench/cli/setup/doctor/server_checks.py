@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from claudebench import __version__
+from claudebench.base.identity import CHECKOUT_ROLE_PREFIX
 from claudebench.base.machine.lock_file import describe_old_server
 from claudebench.base.machine.membership import find_membership
 from claudebench.cli.caller import default_workspace
@@ -107,6 +108,11 @@ def check_tasks(installation: Installation) -> Finding:
 def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
     """Return a warning about tasks that no live instance can take, naming the kind of worker that they need."""
     waiting = f"{queue['tasks']} tasks in workspace {workspace} wait"
+    if any(role.startswith(CHECKOUT_ROLE_PREFIX) for role in queue["requires"]):
+        return warning(
+            f"{waiting}: they are the open todos of a session that has ended",
+            'open an agent in its checkout and write: "take the next task", or cancel them',
+        )
     needs = []
     if "type" in queue:
         needs.append(f"the type {queue['type']}")

@@ -29,7 +29,8 @@ SettableStatus = Literal["pending", "in_progress", "completed", "failed"]
 FINISHED = ("completed", "failed", "cancelled")
 ListedStatus = Literal["pending", "in_progress", "completed", "failed", "cancelled", "blocked", "reserved", "asking"]
 TaskId = Annotated[str, Meta(pattern=r"^t-[1-9][0-9]{0,13}$(?!\n)", extra={"prefix": "t-", "form": "t-<number>"})]
-Text = Annotated[str, Meta(min_length=1, max_length=500)]
+TEXT_MAX = 500  # characters
+Text = Annotated[str, Meta(min_length=1, max_length=TEXT_MAX)]
 MESSAGE_MAX = 4_000  # characters
 Message = Annotated[str, Meta(min_length=1, max_length=MESSAGE_MAX)]
 QuestionKind = Annotated[
@@ -40,7 +41,8 @@ QuestionKind = Annotated[
     ),
 ]
 Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
-Description = Annotated[str, Meta(max_length=65_536, description="Details of the work")]
+DESCRIPTION_MAX = 65_536  # characters
+Description = Annotated[str, Meta(max_length=DESCRIPTION_MAX, description="Details of the work")]
 Label = Annotated[
     str,
     Meta(

@@ -9,7 +9,7 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.base.agent_choice import split_agent
-from claudebench.base.identity import OWNER, SANDBOX_ROLE
+from claudebench.base.identity import CHECKOUT_ROLE_PREFIX, OWNER, SANDBOX_ROLE
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.domains.tasks.examples import CREATE
@@ -71,6 +71,8 @@ CLAIMABLE: frozenset[Reason] = frozenset(
     {"no_worker", "member", "denied", "capacity", "worker_paused", "session", "queue", "next", "leader"}
 )
 """The reasons that mean a task is ready. While agents are halted, the halt is reported instead."""
+NO_TAKER: frozenset[Reason] = frozenset({"no_worker", "member", "type", "roles"})
+"""The reasons that mean no live instance can take a ready task."""
 
 
 class TaskExplanation(msgspec.Struct, rename="camel"):
@@ -151,6 +153,8 @@ class ExplanationStore:
                 f"t-{n}", facts.status, "halted", f"Nobody can take it: {halt.notice}.", "claudebench resume"
             )
         explain_reason = EXPLAIN_REASON.get(facts.reason, _explain_workers)
+        if facts.required.startswith(CHECKOUT_ROLE_PREFIX) and facts.reason in NO_TAKER:
+            explain_reason = _explain_open_todo
         explanation = explain_reason(f"t-{n}", facts)
         reply = TaskExplanation(f"t-{n}", facts.status, facts.reason, explanation.text, explanation.next_step or UNSET)
         reply.issue = facts.issue
@@ -253,6 +257,13 @@ def _explain_type(_: str, facts: TaskReason) -> Explanation:
     if not facts.required.startswith("@"):
         return Explanation("The live workers only do tasks of their types, and it has no type.", START_WORKER)
     return Explanation(f"No live worker has the function {_task_type(facts)}; start the program that has it.")
+
+
+def _explain_open_todo(task_id: str, _: TaskReason) -> Explanation:
+    return Explanation(
+        "It is an open todo of a session that has ended. Resume that session, or open another agent in its checkout "
+        f'and write: "take the next task". To give it up, run: claudebench task cancel {task_id}'
+    )
 
 
 def _explain_member(_: str, facts: TaskReason) -> Explanation:

@@ -1,7 +1,7 @@
 -- close: ends a session with its subagents, or one subagent, and releases their tasks and files.
 --
 -- flags  allow-oom
--- uses  sweep attempts path_leases event questions
+-- uses  sweep attempts instance_extension event questions
 -- KEYS  inst held alive offline session subagents work
 -- ARGV  given_ms actor meta instance process is_lost reason
 -- With `process`, the session only ends if this is its current process. If `is_lost` is 1, tasks that were in progress
@@ -23,7 +23,7 @@ local function close(i)
   redis.call('ZREM', k_alive, i)
   redis.call('ZREM', k_offline, i)
   redis.call('HSET', k_session(i), 'ended', now_ms)
-  release_all_paths(i, 'session ended')
+  after_instance_ended(i, is_lost == '1')
   forget_questions(i)
   reply[1] = emit('instance.unregistered', i, '{"instanceId":"' .. i .. '","reason":' .. reason .. '}')
 end

@@ -1,18 +1,22 @@
 -- lists: returns the todo lists of registered instances, the last one that changed first.
 --
--- KEYS  todos todolists inst
+-- uses  todo_lists
+-- KEYS  todolists inst
 -- ARGV  limit
--- Returns {instance, {id, todo (MessagePack), ...}, ...}; it stops after PAGE_BYTES.
+-- Returns {instance, {{content, status, active form}, ...}, ...}; it stops after PAGE_BYTES.
 local PAGE_BYTES = 1048576
 local reply = {}
 local bytes = 0
 for _, i in ipairs(redis.call('ZREVRANGE', k_todolists, 0, limit - 1)) do
-  local todos = redis.call('EXISTS', k_inst(i)) == 1 and redis.call('HGETALL', k_todos(i)) or {}
-  for _, value in ipairs(todos) do bytes = bytes + #value end
+  local rows = {}
+  for at, todo in ipairs(redis.call('EXISTS', k_inst(i)) == 1 and load_todos(i) or {}) do
+    rows[at] = {todo.content, todo.status, todo.active_form}
+    bytes = bytes + #todo.content + #todo.active_form
+  end
   if bytes > PAGE_BYTES then break end
-  if todos[1] then
+  if rows[1] then
     reply[#reply + 1] = i
-    reply[#reply + 1] = todos
+    reply[#reply + 1] = rows
   end
 end
 return reply

@@ -1,13 +1,31 @@
 -- next: starts the most urgent free task, or the task n, for the session `actor`.
 --
 -- flags  allow-oom
--- uses  presence sweep session claiming refuse event instructions
+-- uses  presence sweep session claiming refuse event instructions todo_lists
 -- KEYS  task ls memory work session
 -- ARGV  given_ms actor meta n keep_going
 -- A session that works on a task gets it again.
 -- Returns {position, 0, pending tasks, tasks in progress} if no task is free, else {position, n, doc, row, result,
 -- error, text, metadata, comments, former holder, ms of its start, ms of its end, its memory, description, its details,
--- own details, 1 if the session had the task already, instruction rows}.
+-- own details, 1 if the session had the task already, instruction rows, plan rows}.
+
+-- Returns the todos around the one that a task was made from, as {content, status, 1 for this task}, or {}.
+local function plan_rows(t)
+  local NEIGHBOURS = 15
+  local CONTENT_BYTES = 120
+  local todos = load_todos(redis.call('HGET', k_task(t.n), 'plan') or '')
+  local rows = {}
+  for position, todo in ipairs(todos) do
+    if todo.task == t.n then
+      for at = math.max(position - NEIGHBOURS, 1), math.min(position + NEIGHBOURS, #todos) do
+        local status = (load_task(todos[at].task) or todos[at]).status
+        rows[#rows + 1] = {string.sub(todos[at].content, 1, CONTENT_BYTES), status, at == position and 1 or 0}
+      end
+    end
+  end
+  return rows
+end
+
 local limits = capabilities(actor)
 if not limits then return refuse(NOT_FOUND, 'this session is not registered; start a new one', 'instanceId', actor) end
 local t = nil
@@ -60,6 +78,6 @@ for _, value in ipairs({
   comments_for(t.n, actor),
   worker, began_ms, ended_ms, worker ~= '' and redis.call('LRANGE', k_memory(worker), 0, -1) or {},
   description, redis.call('HGET', k_session(worker), 'details'), redis.call('HGET', k_session(actor), 'details'),
-  is_new and 0 or 1, instruction_rows(t, actor, 1, progress.count),
+  is_new and 0 or 1, instruction_rows(t, actor, 1, progress.count), plan_rows(t),
 }) do reply[#reply + 1] = value end
 return reply

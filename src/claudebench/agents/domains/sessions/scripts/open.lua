@@ -1,12 +1,14 @@
 -- open: returns the instance of an agent session or of a subagent, and registers it under a new name if it has none.
 --
 -- flags  allow-oom
--- uses  numbers sweep event refuse clock expiry
+-- uses  numbers sweep event refuse clock expiry agent_sessions todo_lists todo_tasks
 -- KEYS  sessions subagents agents session recent inst alive held memory
--- ARGV  given_ms actor meta id former parent agent doc details process started_by timeout_ms is_late is_person number
+-- ARGV  given_ms actor meta id former parent agent doc details process started_by roles timeout_ms is_late
+-- ARGV  is_person number
 -- `id` is the one that the agent gave, `parent` the instance of a subagent's session. If there is a session `former`,
 -- it gets the new id. A late request, which is a remainder of earlier work, registers nothing. `started_by` is the
 -- session that has started the process, or ''. A user's name has no number, unless it is taken.
+-- `roles` is the role of its checkout between commas, or ',,' if its directory is unknown.
 -- Returns {position, instance}; the position is '' if nothing was registered, the instance '' if there is none.
 
 -- Deletes what is stored about agent sessions that ended long ago.
@@ -29,6 +31,26 @@ local function delete_old_sessions()
     local is_registered = redis.call('EXISTS', k_inst(i), k_held(i)) > 0
     if not is_registered and (is_full or may_expire()) then delete_session(i) end
   end
+end
+
+-- Gives a resumed session the tasks of its open todos back, and sends it a message about those that others have taken.
+local function resume_todos(i)
+  local NAMED_MAX = 20
+  local CONTENT_BYTES = 200
+  local todos = load_todos(i)
+  local taken = {}
+  for _, todo in ipairs(todos) do
+    local t = todo.status ~= 'completed' and load_task(todo.task)
+    if t then take_todo_task(t, i, todo) end
+    if t and is_taken(t, i) and not blocks(t.status) and #taken < NAMED_MAX then
+      local name = #todo.content <= CONTENT_BYTES and todo.content or 't-' .. t.n
+      taken[#taken + 1] = name .. ' (' .. string.gsub(t.status, '_', ' ') .. ', ' .. t.owner .. ')'
+    end
+  end
+  store_todos(i, todos, true)
+  if not taken[1] then return end
+  local message = 'Other agents took these todos of yours while you were away. Do not do them again: '
+  send_message(i, '', nil, cjson.encode(message .. table.concat(taken, '; ')))
 end
 
 local INSTANCES_MAX = 10000
@@ -69,12 +91,14 @@ if parent == '' then
   redis.call('ZADD', k_recent, now_ms, instance)
   delete_old_sessions()
 end
+if is_registered and roles ~= ',,' then redis.call('HSET', k_inst(instance), 'roles', roles) end
 if is_registered then return {'', instance} end
 local runs = redis.call('HINCRBY', k_session(instance), 'runs', 1)
 redis.call('HDEL', k_session(instance), 'ended', 'state', 'activity')
 redis.call('HSET', k_session(instance), 'since', now_ms, 'started', now_ms)
-redis.call('HSET', k_inst(instance), 'doc', doc, 'roles', ',,', 'capacity', 10, 'deadAfterMs', timeout_ms,
+redis.call('HSET', k_inst(instance), 'doc', doc, 'roles', roles, 'capacity', 10, 'deadAfterMs', timeout_ms,
   'beatingMs', timeout_ms, 'incarnation', runs, 'bootId', runs)
 redis.call('ZADD', k_alive, now_ms + timeout_ms, instance)
+resume_todos(instance)
 return {emit('instance.registered', instance,
   '{"instanceId":"' .. instance .. '","incarnation":' .. runs .. ',"doc":' .. doc .. '}'), instance}

@@ -18,5 +18,9 @@ for _, t in ipairs(tasks) do
   for _, value in ipairs(stored(t.n)) do held[#held + 1] = value end
   held[#held + 1] = t.options.is_asking and {} or comments_for(t.n, instance) -- its user reads a question first
 end
-local free = tonumber(redis.call('HGET', k_sigs, own_sig(instance)) or 0)
+local limits = capabilities(instance)
+local free = 0
+for _, sig in ipairs(limits and redis.call('HKEYS', k_sigs) or {}) do
+  if covers(limits, sig) then free = free + redis.call('HGET', k_sigs, sig) end
+end
 return {free, held, redis.call('LRANGE', k_memory(instance), 0, -1)}

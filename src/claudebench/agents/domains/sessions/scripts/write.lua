@@ -1,61 +1,137 @@
--- write: replaces the todo list of the actor, or changes single todos. A list that stays the same appends no event.
+-- write: replaces the todo list of the actor, or changes single todos, and makes their tasks follow.
+-- A list that stays the same appends no event.
 --
--- uses  presence event
--- KEYS  todos todolists inst
--- ARGV  given_ms actor meta subject items is_change payload
--- `items` is a list of {id, is removed, content, status, active form} (MessagePack); an empty text is unchanged.
--- Without an actor, nothing is stored, and only the event is appended. Returns {position}.
+-- uses  presence event refuse agent_sessions todo_lists todo_tasks new_task
+-- KEYS  todolists inst task
+-- ARGV  given_ms actor meta subject items is_change payload queue_max aging
+-- `items` is a list of `TodoItem` (todos.py, MessagePack). Without an actor, only the event is appended.
+-- Returns {position, the number of the newest task that it created or 0}.
 local TODOS_MAX = 1000
 local LISTS_MAX = 1000
-local KEPT_MS = 604800000
 local PLAN_BYTES = 200
-local previous = {}
-local todos = {}
-local count = 0
-local keeps_others = is_change == '1'
-local fields = actor ~= '' and redis.call('HGETALL', k_todos(actor)) or {}
-for at = 1, #fields, 2 do
-  previous[fields[at]] = fields[at + 1]
-  count = count + 1
-  if keeps_others then todos[fields[at]] = fields[at + 1] end
-end
-for at, change in ipairs(cmsgpack.unpack(items)) do
-  local id, is_removed, content, status, active_form = unpack(change)
-  if id == '' then id = tostring(at) end
-  local todo = {'', 'pending', ''} -- content, status, active form
-  if keeps_others and previous[id] then todo = cmsgpack.unpack(previous[id]) end
-  for field, text in ipairs({content, status, active_form}) do
-    if text ~= '' then todo[field] = text end
+
+-- Returns the new list, and the todos that have left it. Each todo has its `item` and its `previous` form, if any.
+local function apply_items(previous_todos, keeps_others)
+  local previous_by_id = {}
+  local order = {}
+  local by_id = {}
+  local function add(id)
+    local old = previous_by_id[id] or {content = '', status = 'pending', active_form = '', task = 0}
+    by_id[id] = {id = id, content = old.content, status = old.status, task = old.task, previous = previous_by_id[id],
+      active_form = keeps_others and old.active_form or '', is_suspended = old.is_suspended or false}
+    order[#order + 1] = id
   end
-  if is_removed or todo[1] == '' then todos[id] = nil else todos[id] = cmsgpack.pack(todo) end
+  for _, todo in ipairs(previous_todos) do
+    previous_by_id[todo.id] = todo
+    if keeps_others then add(todo.id) end
+  end
+  for _, item in ipairs(cmsgpack.unpack(items)) do
+    if not by_id[item.id] then add(item.id) end
+    local todo = by_id[item.id]
+    todo.item = item
+    todo.content = item.is_removed and '' or item.content or todo.content
+    todo.status = item.status or todo.status
+    todo.active_form = item.active_form or todo.active_form
+  end
+  local todos = {}
+  local removed = {}
+  for _, id in ipairs(order) do
+    if by_id[id].content ~= '' then todos[#todos + 1] = by_id[id] else by_id[id] = nil end
+  end
+  for _, todo in ipairs(previous_todos) do
+    if not by_id[todo.id] then removed[#removed + 1] = todo end
+  end
+  return todos, removed
 end
 
-local values = {}
-local is_equal = true
-local done = 0
-local current = ''
-for id, value in pairs(todos) do
-  is_equal = is_equal and previous[id] == value
-  local content, status = unpack(cmsgpack.unpack(value))
-  if status == 'completed' then done = done + 1 end
-  if status == 'in_progress' then current = ', now: ' .. string.sub(content, 1, PLAN_BYTES) end
-  if #values < 2 * TODOS_MAX then
-    values[#values + 1] = id
-    values[#values + 1] = value
+local function is_same_list(todos, previous_todos)
+  for position, todo in ipairs(todos) do
+    for _, field in ipairs({'id', 'content', 'status', 'active_form'}) do
+      if todo[field] ~= (previous_todos[position] or {})[field] then return false end
+    end
+  end
+  return #todos == #previous_todos
+end
+
+-- Returns a summary such as `2 of 5 todos completed, now: Run the tests`.
+local function summarise(todos)
+  local done = 0
+  local current = ''
+  for _, todo in ipairs(todos) do
+    if todo.status == 'completed' then done = done + 1 end
+    if todo.status == 'in_progress' then current = ', now: ' .. string.sub(todo.content, 1, PLAN_BYTES) end
+  end
+  return todos[1] and done .. ' of ' .. #todos .. ' todos completed' .. current or ''
+end
+
+-- Copies a todo's new text and description to its task.
+local function edit_task(t, todo)
+  local edits = {text = todo.content ~= todo.previous.content and todo.item.task_text or nil}
+  if todo.item.task_description ~= redis.call('HGET', k_task(t.n), 'description') then
+    edits.description = todo.item.task_description
+  end
+  for name, value in pairs(edits) do
+    store_task(t, name, value)
+    emit('task.updated', 't-' .. t.n,
+      '{' .. task_members(t) .. ',"changed":["' .. name .. '"],"patch":{"' .. name .. '":' .. value .. '}}')
   end
 end
-if actor ~= '' and is_equal and #values == 2 * count then return {last_position()} end
-if actor ~= '' then
-  redis.call('DEL', k_todos(actor))
-  if values[1] then
-    redis.call('HSET', k_todos(actor), unpack(values))
-    redis.call('PEXPIRE', k_todos(actor), KEPT_MS)
+
+-- Makes a task follow its todo, unless another instance has taken it. Only a change of the todo counts, so that a list
+-- that is sent again does not undo what the user did to the task.
+local function follow(t, i, todo, is_registered)
+  if t.owner == i and not todo.is_suspended then
+    if todo.item then edit_task(t, todo) end
+    if todo.status ~= todo.previous.status then set_todo_status(t, i, todo.status) end
+  elseif is_registered or todo.status == 'completed' then -- the last hook of an agent can arrive after its end
+    take_todo_task(t, i, todo)
   end
-  if redis.call('EXISTS', k_inst(actor)) == 1 then
-    redis.call('HSET', k_inst(actor), 'plan',
-      values[1] and done .. ' of ' .. #values / 2 .. ' todos completed' .. current or '')
-  end
-  redis.call('ZADD', k_todolists, now_ms, actor)
-  redis.call('ZREMRANGEBYRANK', k_todolists, 0, -LISTS_MAX - 1)
 end
-return {emit(keeps_others and 'hook.todos_changed' or 'hook.todos_written', subject, payload)}
+
+local function cancel_task(t)
+  local reason = '"the agent removed this todo from its list"'
+  finish(t, 'cancelled', 'error', reason)
+  emit('task.cancelled', 't-' .. t.n, '{' .. task_members(t) .. ',"error":' .. reason .. '}')
+end
+
+local event_type = is_change == '1' and 'hook.todos_changed' or 'hook.todos_written'
+if actor == '' then return {emit(event_type, subject, payload), 0} end
+-- Claude Code, whose tools change single todos, has one list for a session and its subagents.
+local owner = is_change == '1' and session_of(actor) or actor
+local previous_todos = load_todos(owner)
+local todos, removed = apply_items(previous_todos, is_change == '1')
+if #todos > TODOS_MAX then
+  return refuse(LIMIT, 'the todo list is full; remove todos first', 'reason', 'todos', 'limit', TODOS_MAX)
+end
+local limits = capabilities(owner)
+local is_registered = limits ~= nil and not limits.offline
+local to_create = {}
+for _, todo in ipairs(todos) do
+  todo.new = is_registered and todo.task == 0 and todo.item and todo.item.task
+  if todo.new then to_create[#to_create + 1] = todo.new end
+end
+local refusal = to_create[1] and refuse_tasks(to_create, queue_max)
+if refusal then return refusal end
+
+local newest = 0
+local has_tasks = false
+for _, todo in ipairs(removed) do
+  local t = load_task(todo.task)
+  if t and not finished(t) and (t.owner == owner or is_ready(t)) then cancel_task(t) end
+end
+for _, todo in ipairs(todos) do
+  local t = load_task(todo.task)
+  if t then follow(t, owner, todo, is_registered) end
+  if todo.new then
+    newest = select(2, new_task(todo.new, aging))
+    todo.task = newest
+    take_todo_task(load_task(newest), owner, todo)
+  end
+  has_tasks = has_tasks or todo.task > 0
+end
+store_todos(owner, todos, has_tasks and is_registered)
+if is_same_list(todos, previous_todos) then return {last_position(), newest} end
+if limits then redis.call('HSET', k_inst(owner), 'plan', summarise(todos)) end
+redis.call('ZADD', k_todolists, now_ms, owner)
+redis.call('ZREMRANGEBYRANK', k_todolists, 0, -LISTS_MAX - 1)
+return {emit(event_type, subject, payload), newest}

@@ -26,6 +26,6 @@ end
 redis.call('DEL', k_inst(instance))
 redis.call('ZREM', k_alive, instance)
 redis.call('ZREM', k_offline, instance)
-after_instance_ended(instance)
+after_instance_ended(instance, died == '1')
 reply[1] = emit('instance.unregistered', instance, cjson.encode({instanceId = instance}))
 return reply
