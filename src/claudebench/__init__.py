@@ -50,7 +50,7 @@ if TYPE_CHECKING:
         Unavailable,
     )
 
-__version__ = "1.0.0"
+__version__ = "0.9.0"
 __all__ = [
     "AppStore",
     "AsyncClient",

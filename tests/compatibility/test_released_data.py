@@ -1,4 +1,7 @@
-"""A server opens the data directory of each release, and continues with its work."""
+"""A server opens the data directory of each release, and continues with its work.
+
+`unreleased-1.0.0` is the data of commit 3bb029871, which is older than 0.9.0. A real 1.0.0 gets a sample of its own.
+"""
 
 from __future__ import annotations
 

@@ -42,11 +42,11 @@ def first_commit(text: str, file: str) -> str:
 def former_environment(folder: Path, before: str = "") -> dict[str, str]:
     """Extract the first commit with this schema version, or its parent with `before="^"`; return its environment.
 
-    Commits before 1.0.0 are left out: they need other packages, and nothing is promised about them.
+    Commits before the unreleased "1.0.0", which preceded 0.9.0, are left out: they need other packages.
     """
     schema = first_commit(f"SCHEMA_VERSION = {SCHEMA_VERSION}", "*/store/schema_version.py")
-    release = first_commit('__version__ = "1.0.0"', "src/claudebench/__init__.py")
-    later = git("rev-list", "--topo-order", "-1", schema, release).decode().strip()
+    oldest = first_commit('__version__ = "1.0.0"', "src/claudebench/__init__.py")
+    later = git("rev-list", "--topo-order", "-1", schema, oldest).decode().strip()
     folder.mkdir()
     archive = git("archive", later + before, "src")
     subprocess.run(("tar", "-x", "-C", str(folder)), input=archive, check=True)

@@ -17,7 +17,7 @@ RESTART = "claudebench restart"
 
 
 def installed_build() -> str:
-    """Return the build on the disk now, such as `1.0.0+9f3c01aa`, or '' if its files were removed.
+    """Return the build on the disk now, such as `0.9.0+9f3c01aa`, or '' if its files were removed.
 
     A wheel has the same build wherever it is installed. A checkout's build changes whenever a file is modified.
     """

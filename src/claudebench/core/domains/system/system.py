@@ -157,7 +157,7 @@ EXAMPLES = {
                     "status": "healthy",
                     "services": {"redis": True, "disk": True, "record": True},
                     "durability": "everysec: a power loss can destroy the last 2 s of changes",
-                    "version": "1.0.0",
+                    "version": "0.9.0",
                 },
             ),
         )
