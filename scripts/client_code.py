@@ -204,9 +204,15 @@ def _result(method: Json) -> str:
     return str(method["result"]["schema"]["$ref"]).rpartition("/")[2]
 
 
+def client_method(command: str) -> str:
+    """Return the group and the method that call a command: `event.dead_list` for `event.dead.list`."""
+    group, *words = command.split(".")
+    return f"{PLURALS.get(group, group)}.{_snake('_'.join(words))}"
+
+
 def _method(method: Json, prefix: str) -> Iterator[str]:
     params = _params(method)
-    name = _snake("_".join(method["name"].split(".")[1:]))
+    _, name = client_method(method["name"]).split(".")
     result = _result(method)
     yield ""
     yield from _wrap(f"{prefix}def {name}(", _signature(params), f") -> {result}:", "    ")

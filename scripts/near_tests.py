@@ -38,6 +38,7 @@ READERS = {
         "unit/agents/guard/rules/test_rule_packs.py",
     ),
     "*.md": ("docs/test_assessment.py", "docs/test_glossary.py", "docs/test_links.py"),
+    "docs/how-to/*": ("docs/test_reference_pages.py",),  # the reference marks what no guide uses
     "docs/reference/*": ("docs/test_reference_pages.py",),
     "src/*": ("docs/test_reference_pages.py",),
 }

@@ -56,6 +56,7 @@ from claudebench.work.presets.unattended import PRESETS
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+    from claudebench.core.log.event import EventType
     from claudebench.core.rpc.command import CommandSpec
     from claudebench.core.store.script import LuaScript
     from claudebench.server.metrics.alerts import Alert
@@ -135,6 +136,7 @@ OTHER_REQUESTS = (
     "session key, which only the dashboard's pages can read. A request with the cookie alone gets at most an agent's "
     "rights."
 )
+INTERNAL = "**Internal.** Any version can change or remove it."
 SHARED_BY = 10  # commands that must have an option before it is listed once for all of them
 _LUA_EMIT = re.compile(r"\bemit(?:_paths)?\(([^,]*),")
 _LUA_TEXT = re.compile(r"'([^']+)'")
@@ -186,6 +188,34 @@ def _docstring(declared: Any) -> str:
     return inspect.cleandoc(declared.__doc__ or "")
 
 
+# -- the compatibility promise
+
+
+@cache
+def _promised() -> set[str]:
+    titles: set[str] = runpy.run_path(str(ROOT / "scripts" / "promised.py"))["find_promised"]()
+    return titles
+
+
+def _is_internal(kind: str, name: str) -> bool:
+    return f"{kind} {name}" not in _promised()
+
+
+def _marked_name(kind: str, name: str) -> str:
+    """Return a name for a table, with a mark if it is internal."""
+    return f"{_code(name)} (internal)" if _is_internal(kind, name) else _code(name)
+
+
+def _marked_section(kind: str, name: str, lines: list[str]) -> list[str]:
+    """Return a section, with a note below its heading if its subject is internal."""
+    heading, *body = lines
+    return [heading, "", INTERNAL, *body] if _is_internal(kind, name) else lines
+
+
+def _about_internal(subject: str) -> str:
+    return f"\n\n{subject} are outside the [compatibility promise](../explanation/versions.md#what-is-internal)."
+
+
 # -- commands
 
 
@@ -198,9 +228,13 @@ def _commands_page() -> str:
         "A command's [right](rights.md) controls who may call it. Its [pattern](../explanation/patterns.md) describes "
         "where its decisions are made."
     )
+    introduction += _about_internal("Commands that are marked as *internal*, and their methods in the Python client,")
     labels = table(
         "command,pattern,consistency,changes state,right,description",
-        ((_code(c.name), c.pattern, c.consistency, _yes(c.changes), c.right, c.summary) for c in ordered),
+        (
+            (_marked_name("command", c.name), c.pattern, c.consistency, _yes(c.changes), c.right, c.summary)
+            for c in ordered
+        ),
     )
     shares = (
         *_shares("pattern", Pattern, (c.pattern for c in ordered)),
@@ -264,7 +298,7 @@ def _command(command: CommandSpec) -> list[str]:
         lines += ["", f"**{title}**" if rows else f"**{title}**: no fields."]
         lines += ["", description] if description else []
         lines += ["", *table("field,type,default,description", rows)] if rows else []
-    return lines
+    return _marked_section("command", command.name, lines)
 
 
 def _inner(type_: Any) -> Iterator[Any]:
@@ -456,22 +490,27 @@ def _events_page() -> str:
         "Types that begin with `x.` are custom events. Clients write them with `event.emit`. An app's event types "
         "begin with `x.<app>.`."
     )
+    introduction += _about_internal("Event types that are marked as *internal*")
     paths = writers()
     types = [type_ for _, type_ in sorted(CATALOGUE.types.items())]
     rows = (
-        (_code(type_.name), type_.description, ", ".join(map(_code, sorted(paths.get(type_.name, ())))))
+        (_marked_name("event", type_.name), type_.description, ", ".join(map(_code, sorted(paths.get(type_.name, ())))))
         for type_ in types
     )
-    payloads = (_described_fields(f"## {type_.name}", type_.payload, _fields(type_.payload)) for type_ in types)
     inner = {each.__name__: each for type_ in types for each in _inner(type_.payload)}
     return _page(
         "Events",
         introduction,
         table("type,description,written by", rows),
-        *payloads,
+        *map(_event, types),
         ["## Types"],
         *(_type_section(inner[name]) for name in sorted(inner)),
     )
+
+
+def _event(type_: EventType) -> list[str]:
+    lines = _described_fields(f"## {type_.name}", type_.payload, _fields(type_.payload))
+    return _marked_section("event", type_.name, lines)
 
 
 # -- frames
@@ -582,10 +621,11 @@ def _settings_page() -> str:
         "Two more variables configure client commands such as `claudebench task list`. `CLAUDEBENCH_URL` selects the "
         "server, and `CLAUDEBENCH_TOKEN_FILE` names the file with the token to send."
     )
+    introduction += _about_internal("Settings that are marked as *internal*")
     options = {each.name: each.opts[0] for each in command_line.load_all().commands["up"].params}
     rows = (
         (
-            _code(name),
+            _marked_name("setting", name),
             _code(f"{PREFIX}{name.upper()}"),
             _code(options.get(name, "")) or "none",
             _setting_type(get_args(field.type)[0]),
@@ -627,6 +667,7 @@ def _metrics_page() -> str:
         "without (instance) (claudebench_tasks)`. A server omits these metrics until it has read all workspaces, and "
         "whenever it cannot reach the store."
     )
+    introduction += _about_internal("All metrics are *internal*: they")
     rows = ((_code(each.name), each.kind, each.unit, _codes(each.labels), each.scope, each.help) for each in METRICS)
     views = ((_code(view.name), view.content, f"{view.bound_s:g} s") for view in (*RECORD_VIEWS, *VIEWS))
     about_views = (
@@ -657,6 +698,7 @@ def _keys_page() -> str:
         "milliseconds. A task's *rank* is `(100 - priority) * 2^46 + n`, which sorts tasks by highest priority and "
         "then oldest first. The [glossary](../glossary.md) explains the other terms."
     )
+    introduction += _about_internal("All keys are *internal*: they")
     rows = (
         (_code(each.name), _code(each.tail), each.type, each.meaning.replace("<", "&lt;")) for each in KEYS.values()
     )
@@ -674,6 +716,7 @@ def _scripts_page() -> str:
         "server.\n\n"
         "[Parts](#parts) are shared Lua libraries. A script includes a part by listing it under *uses*."
     )
+    introduction += _about_internal("All scripts are *internal*: they")
     ordered = sorted(SCRIPTS, key=lambda script: script.title)
     parts = {path: _source(path) for path in sorted(SOURCE.rglob("*.lua")) if path.parent.name != "scripts"}
     part_rows = (
@@ -875,6 +918,7 @@ def _cli_page() -> str:
         "code](errors.md#exit-codes-of-the-command-line). To set up tab completion in bash, zsh or fish, run "
         "`claudebench config completion`."
     )
+    introduction += _about_internal("Commands that are marked as *internal*")
     found = list(_command_lines(command_line.load_all(), PROGRAM_NAME))
     rows = Counter(_option(each, command) for _, command in found for each in _shown(command))
     shared = [row for row, times in rows.items() if times >= SHARED_BY]
@@ -903,7 +947,8 @@ def _command_line(name: str, command: Any, shared: list[tuple[str, str]]) -> lis
     lines = [f"## {name}", "", " ".join(command.help.split()), ""]
     lines += [*table("argument or option,description", own), ""] if own else []
     lines += [f"Common options: {', '.join(others)}.", ""] if others else []
-    return [*lines, "```sh", command.epilog.removeprefix(f"{NO_WRAP}Example: "), "```"]
+    lines += ["```sh", command.epilog.removeprefix(f"{NO_WRAP}Example: "), "```"]
+    return _marked_section("cli", name, lines)
 
 
 def _shown(command: Any) -> list[Any]:
@@ -922,6 +967,7 @@ def _alerts_page() -> str:
         "true for the given time. A critical alert means that agents or workers cannot work, or that data is at risk. "
         "See [Monitor your servers](../how-to/monitoring.md)."
     )
+    introduction += _about_internal("All alerts are *internal*: they")
     return _page("Alerts", introduction, *map(_alert, ALERTS))
 
 

@@ -1,6 +1,7 @@
-"""Describes everything that semantic versioning covers, as facts about the members of sections.
+"""Describes everything that the compatibility promise covers, as facts about the members of sections.
 
-`comparison.py` has the text form of such a description, and the meaning of the facts.
+`scripts/promised.py` selects the commands, events and settings. `comparison.py` has the text form of a description, and
+the meaning of the facts.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
+from scripts.promised import client_method
 
 from claudebench import Client, Event, errors
 from claudebench.agents.guard.rules.exceptions import RuleException
@@ -21,9 +23,10 @@ from claudebench.agents.guard.rules.rule import Rule
 from claudebench.agents.guard.rules.rule_file import FileSettings, HookSwitch, Override
 from claudebench.base.identity import ROLES, TASK_COMMANDS, Identity
 from claudebench.base.machine.project import Project
-from claudebench.base.settings import INTERNAL_NAMES, Settings
+from claudebench.base.settings import Settings
 from claudebench.cli.main import app
 from claudebench.cli.output import errors as exits
+from claudebench.client.generated.async_commands import AsyncClientCommands
 from claudebench.client.generated.commands import ClientCommands
 from claudebench.server.app import CATALOGUE, COMMANDS
 from claudebench.server.transports.messages import CLIENT_MESSAGES, SERVER_MESSAGES
@@ -48,6 +51,8 @@ INTERNAL = {
     "Worker": "around processes",
 }
 """Members that have no underscore only because other modules of the package use them."""
+COMMAND_GROUPS = (ClientCommands, AsyncClientCommands)
+"""These give a client a method for every command, also for the internal ones."""
 LIMITS = {
     "minimum": "min", "exclusiveMinimum": "min", "minLength": "min", "minItems": "min", "minProperties": "min",
     "maximum": "max", "exclusiveMaximum": "max", "maxLength": "max", "maxItems": "max", "maxProperties": "max",
@@ -56,28 +61,32 @@ LIMITS = {
 SPECIAL_METHODS = {"__call__", "__enter__", "__aenter__", "__iter__", "__aiter__", "__await__"}
 
 
-def describe_interface() -> Interface:
-    """Return the interface of the installed code."""
-    inputs: dict[str, Any] = {f"request {each.name}": each.input for each in COMMANDS}
+def describe_interface(promised: set[str]) -> Interface:
+    """Return the interface of the installed code, without the commands, events and settings that are not promised."""
+    commands = [command for command in COMMANDS if f"command {command.name}" in promised]
+    inputs: dict[str, Any] = {f"request {each.name}": each.input for each in commands}
     inputs |= {f"request frame {each.__struct_config__.tag}": each for each in CLIENT_MESSAGES}
-    inputs |= {"settings of the server": Settings, "settings of a repository": Project}
+    inputs |= {"settings of a repository": Project}
     inputs |= {f"settings of rules, {each.__name__}": each for each in (Rule, RuleException, Override, HookSwitch)}
     inputs |= {"settings of rules": FileSettings}
-    outputs: dict[str, Any] = {f"result {each.output.__name__}": each.output for each in COMMANDS}
+    outputs: dict[str, Any] = {f"result {each.output.__name__}": each.output for each in commands}
     outputs |= {f"result frame {each.__struct_config__.tag}": each for each in SERVER_MESSAGES}
-    outputs |= {f"event {name}": each.payload for name, each in CATALOGUE.types.items()} | {"result Event": Event}
-    interface = {
-        **dict(_commands()),
+    outputs |= {f"event {name}": each.payload for name, each in CATALOGUE.types.items() if f"event {name}" in promised}
+    outputs |= {"result Event": Event}
+    named = (*_commands(), *_server_settings(), *_command_line(app.load_all(), "claudebench"))
+    return {
+        **{title: section for title, section in named if title in promised},
         **_structs(inputs, "request"),
         **_structs(outputs, "result"),
         **_errors(),
-        **dict(_command_line(app.load_all(), "claudebench")),
         **dict(_python()),
+        **_client_methods({client_method(command.name) for command in commands}),
     }
-    for name in INTERNAL_NAMES:
-        del interface["settings of the server"][name]
-    del interface["request Timeouts"]  # the type of an internal setting
-    return interface
+
+
+def _server_settings() -> Iterator[tuple[str, Section]]:
+    for name, facts in _structs({"server": Settings}, "request")["server"].items():
+        yield f"setting {name}", {"value": facts}
 
 
 def _commands() -> Iterator[tuple[str, Section]]:
@@ -181,15 +190,23 @@ def _python() -> Iterator[tuple[str, Section]]:
         for name, each in exported.items():
             if inspect.isclass(each):
                 yield f"python {module.__name__}.{name}", _members(each)
-    for group in _members(ClientCommands):  # those of AsyncClient are generated from the same commands
-        yield f"python claudebench.Client.{group}", _members(type(getattr(Client, group).fget(None)))
+
+
+def _client_methods(methods: set[str]) -> Interface:
+    """Return the generated methods with names such as `task.create`. `AsyncClient` has the same ones."""
+    sections: Interface = {}
+    for method in sorted(methods):
+        group, name = method.split(".")
+        members = _members(type(getattr(Client, group).fget(None)))
+        sections.setdefault(f"python claudebench.Client.{group}", {})[name] = members[name]
+    return sections
 
 
 def _members(owner: type) -> Section:
     """Return the public attributes and methods, without those that the standard library adds."""
     members: Section = {}
     for base in reversed(owner.__mro__):
-        if base.__module__.startswith("claudebench"):
+        if base.__module__.startswith("claudebench") and base not in COMMAND_GROUPS:
             constructor = vars(base).get("__init__")
             steps = dis.get_instructions(constructor) if inspect.isfunction(constructor) else ()
             members |= {step.argval: [] for step in steps if step.opname == "STORE_ATTR"}

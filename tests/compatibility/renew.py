@@ -13,6 +13,7 @@ import json
 import sys
 from pathlib import Path
 
+from scripts.promised import SNAPSHOT, find_promised
 from tests.compatibility.comparison import find_breaks, format_interface, parse_interface
 from tests.compatibility.interface import describe_interface
 from tests.compatibility.sample_data import format_facts, write_sample
@@ -21,7 +22,6 @@ from tests.support.git import git
 from claudebench import __version__
 
 ROOT = Path(__file__).parents[2]
-SNAPSHOT = Path(__file__).with_name("released_interface.txt")
 SAMPLES = Path(__file__).with_name("data")
 ARCHIVE = SAMPLES / f"{__version__}.tar.gz"
 FACTS = SAMPLES / f"{__version__}.json"
@@ -29,9 +29,8 @@ COMMAND = ".venv/bin/python -m tests.compatibility.renew"
 
 
 def _format_snapshot() -> str:
-    return (
-        f"# {__version__} - written by renew.py; comparison.py explains it.\n{format_interface(describe_interface())}"
-    )
+    interface = describe_interface(find_promised())
+    return f"# {__version__} - written by renew.py; comparison.py explains it.\n{format_interface(interface)}"
 
 
 def _hash_source() -> str:
@@ -56,7 +55,7 @@ def renew() -> str | None:
         return f"{__version__} is released, so its files must stay; set the next __version__ first"
     text = SNAPSHOT.read_text()
     former = text.split()[1]
-    breaks = "\n".join(find_breaks(parse_interface(text), describe_interface()))
+    breaks = "\n".join(find_breaks(parse_interface(text), describe_interface(find_promised())))
     if breaks and former != __version__ and former.split(".")[0] == __version__.split(".")[0]:
         return f"these changes since {former} need a new major version:\n{breaks}"
     facts = asyncio.run(write_sample(ARCHIVE))

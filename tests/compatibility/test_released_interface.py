@@ -6,16 +6,16 @@ from typing import Annotated, Any, Literal
 
 import click
 import msgspec
+from scripts.promised import SNAPSHOT, find_promised
 from tests.compatibility.comparison import Interface, find_breaks, format_interface, parse_interface
 from tests.compatibility.interface import describe_fields, describe_interface, describe_object, describe_parameter
-from tests.compatibility.renew import SNAPSHOT
 from tests.support.tables import for_each_row
 
 
 def test_nothing_of_the_last_release_is_broken() -> None:
-    """Commands, events, errors, settings, the command line and the Python API have at most grown."""
+    """The promised commands, events, errors, settings, command lines and Python API have at most grown."""
     released = parse_interface(SNAPSHOT.read_text())
-    current = describe_interface()
+    current = describe_interface(find_promised())
 
     breaks = "\n".join(find_breaks(released, current))
 
