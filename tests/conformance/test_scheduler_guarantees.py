@@ -115,6 +115,19 @@ async def test_workers_share_tasks(ledger: ScheduledLedger, check_guarantee: Che
     check_guarantee("roles", special not in taken["a"] + taken["b"] + taken["c"])
 
 
+async def test_an_empty_claim_reports_a_task_that_awaits_the_leader(ledger: ScheduledLedger) -> None:
+    """A worker that runs until the queue is empty can distinguish that from a task that is not assigned yet."""
+    await ledger.register("a")
+    await ledger.create(requires=["gpu"])
+    unsuitable = (await ledger.tasks.claim(ledger.origin("a"), 1, None)).result
+    await ledger.create()
+    suitable = (await ledger.tasks.claim(ledger.origin("a"), 1, None)).result
+
+    assert not unsuitable.claimed
+    assert not unsuitable.awaits_leader
+    assert suitable.claimed or suitable.awaits_leader
+
+
 async def test_a_worker_dies(ledger: ScheduledLedger, check_guarantee: CheckGuarantee) -> None:
     """Another worker gets the tasks of a dead one, which cannot complete them any more."""
     await ledger.register("a", capacity=4)

@@ -2333,6 +2333,8 @@ class TaskClaimResult(ApiType, kw_only=True):
     """
     task_id: str | None = None
     task: Task | None = None
+    awaits_leader: bool | None = None
+    """A suitable task is ready, but the centralized scheduler has not assigned it"""
 
 
 class TaskComment(ApiType, kw_only=True):

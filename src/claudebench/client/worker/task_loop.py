@@ -509,7 +509,7 @@ class TaskLoop:
         self._last_error = ""
         tasks = reply["tasks"]
         self._queue_is_empty = len(tasks) < min(free_slots, CLAIMS_MAX)
-        self._is_drained = was_idle and not tasks
+        self._is_drained = was_idle and not tasks and not reply.get("awaitsLeader")
         for task in tasks:
             if (task["id"], task["epoch"]) not in self._recovered:  # otherwise a heartbeat has already started it
                 self._start(task)

@@ -587,6 +587,10 @@ class TaskClaimResult(msgspec.Struct, rename="camel"):
     ) = UNSET
     task_id: str | UnsetType = UNSET
     task: Task | UnsetType = UNSET
+    awaits_leader: (
+        Annotated[bool, Meta(description="A suitable task is ready, but the centralized scheduler has not assigned it")]
+        | UnsetType
+    ) = UNSET
 
 
 class TaskAssignResult(msgspec.Struct, rename="camel"):

@@ -183,13 +183,13 @@ class TaskStore:
         numbers = " ".join([str(model.task_number(task_id)) for task_id in awaited]) if awaited else ""
         reply = await self.connection.change(CLAIM, origin, claims_max, lease_ms or "", halted, numbers)
         position, deadline_ms = reply[:2]  # then seven values for each task
+        if not position:  # no task, and so no event
+            return Change("", model.TaskClaimResult(claimed=False, tasks=[], awaits_leader=bool(reply[2]) or UNSET))
         rows = (reply[start : start + 7] for start in range(2, len(reply), 7))
         tasks = [
             read_task(n, StoredTask(doc, row, None, None, text, metadata, *details))  # no result or error yet
             for n, row, doc, text, metadata, *details in rows
         ]
-        if not tasks:
-            return Change("", model.TaskClaimResult(claimed=False, tasks=[]))  # no event, so no log position
         result = model.TaskClaimResult(
             claimed=True, tasks=tasks, deadline=iso(deadline_ms), task_id=tasks[0].id, task=tasks[0]
         )
