@@ -6,6 +6,7 @@ import asyncio
 import json
 from typing import TYPE_CHECKING
 
+import psutil
 import pytest
 from tests.clients.agents import AGENTS, shell, tool
 
@@ -82,7 +83,7 @@ async def test_a_normal_end_cancels_the_open_todos(agent: str, user: User, serve
         return all(status != "pending" for _, status, _ in await read_tasks(user, server))
 
     await user.run(agent, *write_plan(agent, completed=2))
-    await eventually(has_ended, timeout_s=8)
+    await eventually(has_ended)
 
     statuses = {text: status for text, status, _ in await read_tasks(user, server)}
     assert statuses == dict(zip(STEPS, ["completed"] * 2 + ["cancelled"] * 3, strict=True))
@@ -102,7 +103,10 @@ async def test_another_agent_does_the_open_todos_of_a_killed_one(agent: str, use
 
     async with user.start(agent, *write_plan(agent, completed=2), think) as first:
         await has_planned.wait()
-        first.process.kill()
+        # The session of OpenCode 2 runs in a child, which would end it in an orderly way.
+        children = psutil.Process(first.process.pid).children(recursive=True) if agent == "opencode2" else []
+        for process in (*children, first.process):
+            process.kill()
     await eventually(are_free)
     take = tool("claude-code", "next_task")
     finish = tool("claude-code", "finish_task", outcome="completed", summary="done")
