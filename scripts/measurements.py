@@ -1,13 +1,14 @@
-"""Writes the figures in `benchmarks/results` into `docs/reference/measurements.md` and `docs/assessment.md`.
+"""Writes the figures in `benchmarks/results` into the README and the documentation.
 
-`benchmarks/README.md` lists the commands that update the results. In the assessment, an HTML comment names each figure.
-The text from that comment to the end of the table cell is replaced.
+`benchmarks/README.md` lists the commands that update the results. In a page that is written by hand, an HTML comment
+marks what is replaced: the rest of a table cell, or with `measured:` the table that follows.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
+from functools import partial
 from itertools import chain
 from operator import le
 from pathlib import Path
@@ -34,9 +35,18 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 ROOT = Path(__file__).parent.parent
 RESULTS = ROOT / "benchmarks" / "results"
+README = ROOT / "README.md"
 ASSESSMENT = ROOT / "docs" / "assessment.md"
+EVIDENCE = ROOT / "docs" / "reference" / "assessment-evidence.md"
 ADDED = ("metrics_percent", "tracing_percent")
 FIGURE = re.compile(r"<!-- (.+?) --> .*?(?= \|$)", re.MULTILINE)
+TABLE = re.compile(r"<!-- measured: (\w+) -->\n\n(?:\|.*\n)+")
+PATTERN_NAMES = {"centralized": "A, centralised", "distributed": "B, distributed", "hybrid": "C, hybrid"}
+SINGLE_CALLS = {  # the name and scenario of each pattern's benchmark with one call in a request
+    "centralized": ("task handlers", "task_handlers"),
+    "distributed": ("gossip, quorum votes", "reports_and_votes"),
+    "hybrid": ("batches, events", "item_and_event"),
+}
 PAGE = """\
 # Measurements
 
@@ -110,8 +120,48 @@ def page() -> str:
     )
 
 
-def assessment() -> str:
-    """Return the page about the assessment with the latest figures."""
+def fill_tables(path: Path) -> str:
+    """Return a page with the latest figures in its marked tables."""
+    tables = {"calls": _calls_table, "resources": _resources_table, "recovery": _recovery_table}
+    return TABLE.sub(
+        lambda match: f"<!-- measured: {match[1]} -->\n\n{tables[match[1]]()}\n", path.read_text(encoding="utf-8")
+    )
+
+
+def _calls_table() -> str:
+    calls = _patterns().calls
+    rows = []
+    for pattern, (name, scenario) in SINGLE_CALLS.items():
+        claim = CLAIMS[pattern]
+        found = calls[scenario]
+        latency_ms = " / ".join(f"{found[percentile]:.0f}" for percentile in ("p50Ms", "p95Ms", "p99Ms"))
+        claimed = f"{_times(claim.latency_ms)}, {claim.operations_per_s}/s"
+        rows.append((PATTERN_NAMES[pattern], name, claimed, f"{latency_ms} ms, {found['rate']:,.0f}/s"))
+    return _table(("Pattern", "Commands", "Assessment: p50 / p95 / p99, rate", "ClaudeBench"), rows)
+
+
+def _resources_table() -> str:
+    rows = (
+        (PATTERN_NAMES[run.pattern], CLAIMS[run.pattern].usage, format_usage(run.roles["servers"]))
+        for run in _patterns().runs
+        if run.servers > 1
+    )
+    return _table(("Pattern", "Assessment: CPU, memory, network", "ClaudeBench"), rows)
+
+
+def _recovery_table() -> str:
+    lines = [*_recovery().compare()]
+    rows = []
+    for first in range(0, len(lines), 3):
+        failure = lines[first : first + 3]
+        claimed = "; ".join(figure for _, figure, _, _ in failure)
+        measured = "; ".join(figure for _, _, figure, _ in failure)
+        rows.append((lines[first][0], claimed, measured))
+    return _table(("Failure", "Assessment: detection; recovery; loss", "ClaudeBench"), rows)
+
+
+def evidence() -> str:
+    """Return the page of evidence with the latest figures."""
     sources = {
         "claudebench server pattern shares": _shares(),
         "claudebench bench": _command_figures(),
@@ -120,7 +170,7 @@ def assessment() -> str:
         "claudebench bench recovery": _recovery_figures(),
     }
     texts = {name: f"<!-- {name} --> {text}: `{command}`" for command, each in sources.items() for name, text in each}
-    return FIGURE.sub(lambda match: texts[match[1]], ASSESSMENT.read_text(encoding="utf-8"))
+    return FIGURE.sub(lambda match: texts[match[1]], EVIDENCE.read_text(encoding="utf-8"))
 
 
 def _shares() -> Iterator[tuple[str, str]]:
@@ -229,6 +279,8 @@ def _table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
 
 FILES: dict[Path, Callable[[], str]] = {
     ROOT / "docs" / "reference" / "measurements.md": page,
-    ASSESSMENT: assessment,
+    README: partial(fill_tables, README),
+    ASSESSMENT: partial(fill_tables, ASSESSMENT),
+    EVIDENCE: evidence,
     ROOT / "src" / "claudebench" / "server" / "dashboard" / FILE_NAME: dashboard_figures,
 }

@@ -1,4 +1,6 @@
-"""ClaudeBench turns a backlog into checked commits, using your coding agents and a merge queue.
+"""ClaudeBench is a Redis-first, event-driven coordination server for coding agents.
+
+It turns a backlog into checked commits.
 
 This package exports the client, what workers need to run tasks, and what apps need to define commands, subscribers and
 hooks, and decorators that protect any async function. Each name is imported on first use.

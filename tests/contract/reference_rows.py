@@ -1,7 +1,7 @@
 """The rows of the reference: what each contract test of the 2025 server checked, by table and row.
 
 Each row has a test in this folder, whose id contains the row number. `DIFFERENT` lists the rows on which this server
-differs on purpose; `docs/assessment.md`, section *Contract rows*, gives the reasons.
+differs on purpose; `docs/reference/contract.md` gives the reasons.
 """
 
 from __future__ import annotations

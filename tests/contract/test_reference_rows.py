@@ -1,4 +1,4 @@
-"""Tests that every contract row has a test, and that the assessment explains every difference."""
+"""Tests that every contract row has a test, and that the reference explains every difference."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 HERE = Path(__file__).parent
-ASSESSMENT = HERE.parents[1] / "docs" / "assessment.md"
+PAGE = HERE.parents[1] / "docs" / "reference" / "contract.md"
 SIZES = (9, 10, 10, 12, 18, 21, 18, 25, 14, 11, 13, 9, 12, 14)
 
 
@@ -34,8 +34,8 @@ def _tested() -> Iterator[tuple[str, str]]:
 
 
 def _listed() -> dict[str, list[str]]:
-    """Return the cells of each row in the section of the assessment."""
-    section = ASSESSMENT.read_text(encoding="utf-8").partition("\n## Contract rows\n")[2].partition("\n## ")[0]
+    """Return the cells of each row in the page's table."""
+    section = PAGE.read_text(encoding="utf-8").partition("\n## Contract rows\n")[2].partition("\n## ")[0]
     tables = [line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("| I.")]
     return {each: cells for first, *cells in tables for each in first.split()}
 
@@ -53,19 +53,19 @@ def test_every_row_has_a_test() -> None:
 
 
 def test_every_difference_has_its_reason() -> None:
-    """The assessment explains exactly the rows on which this server differs."""
+    """The page explains exactly the rows on which this server differs."""
     listed = _listed()
     assert listed.keys() == DIFFERENT
     assert [row for row, cells in listed.items() if len(cells) != 3 or not all(cells)] == []
 
 
 @pytest.mark.parametrize("word", ["as is", "deliberately different"])
-def test_the_counts_of_the_assessment_are_right(word: str) -> None:
-    """The assessment states how many rows are equal and different."""
+def test_the_counts_of_the_page_are_right(word: str) -> None:
+    """The page states how many rows are equal and different."""
     counts = {
         "as is": len(ROWS) - len(DIFFERENT),
         "deliberately different": len(DIFFERENT),
     }
-    said = re.search(rf"(\d+) {word}", ASSESSMENT.read_text(encoding="utf-8").partition("\n## Contract rows\n")[2])
+    said = re.search(rf"(\d+) {word}", PAGE.read_text(encoding="utf-8").partition("\n## Contract rows\n")[2])
     assert said
     assert int(said[1]) == counts[word]

@@ -13,13 +13,15 @@ from claudebench.server.app import CATALOGUE, COMMANDS
 
 ROOT = Path(__file__).parents[2]
 ASSESSMENT = ROOT / "docs" / "assessment.md"
+EVIDENCE = ROOT / "docs" / "reference" / "assessment-evidence.md"
 DOCUMENTS = [*sorted((ROOT / "docs").rglob("*.md")), *sorted(ROOT.glob("*.md")), ROOT / "llms.txt"]
 TOP = ("src", "tests", "docs", "scripts", "benchmarks", "requirements", ".ci")
 ROOT_FILES = re.compile(r"[A-Z]+\.md|LICENSE|pyproject\.toml")
 IN_BACKTICKS = re.compile(r"`([^`\n]+)`")
 FENCED = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 NAME = re.compile(r"(task|hook|instance|system)\.[a-z_]+(\.[a-z_]+)*")
-CELLS = 4
+CELLS = 3
+WORDS_IN_FIVE_MINUTES = 1250
 
 # The rows of the original assessment, by section.
 ROWS = """
@@ -309,8 +311,8 @@ def _sections(text: str) -> dict[str, list[str]]:
 
 
 def _rows() -> dict[str, dict[str, list[str]]]:
-    """Return the cells of each table row of the assessment, by section and first cell."""
-    sections = _sections(ASSESSMENT.read_text(encoding="utf-8"))
+    """Return the cells of each table row of the evidence, by section and first cell."""
+    sections = _sections(EVIDENCE.read_text(encoding="utf-8"))
     tables = {name: [line for line in lines if line.startswith("| ")][1:] for name, lines in sections.items()}
     return {
         name: {(cells := [each.strip() for each in line.strip("| ").split(" | ")])[0]: cells for line in table}
@@ -344,7 +346,7 @@ def _command_lines() -> list[CommandLine]:
 
 @for_each_row("section", _sections(ROWS))
 def test_every_row_of_the_assessment_is_answered(section: str) -> None:
-    """Each row of the original assessment has a row with four non-empty cells."""
+    """Each row of the original assessment has a row with three non-empty cells."""
     rows = _rows().get(section, {})
     wanted = _sections(ROWS)[section]
     assert [name for name in wanted if len([cell for cell in rows.get(name, []) if cell]) != CELLS] == []
@@ -354,12 +356,27 @@ def test_no_row_is_invented() -> None:
     """The page has only rows that are in `ROWS`."""
     listed = {(section, name) for section, names in _sections(ROWS).items() for name in names}
     found = {(section, name) for section, rows in _rows().items() for name in rows}
-    assert not {each for each in found - listed if each[0] not in {"Deliberate differences", "Contract rows"}}
+    assert not found - listed
 
 
-def test_each_deliberate_difference_has_its_reason() -> None:
-    """Each deliberate difference states the former behaviour, the present one and the reason."""
-    assert all(len(cells) == CELLS - 1 and all(cells) for cells in _rows()["Deliberate differences"].values())
+def test_the_overview_can_be_read_in_five_minutes() -> None:
+    """The page about the assessment is short, without counting its paths, commands and figures."""
+    prose = re.sub(r"`[^`]*`|\]\([^)]*\)", "", ASSESSMENT.read_text(encoding="utf-8"))
+    assert len(re.findall(r"[A-Za-z][\w'-]+", prose)) <= WORDS_IN_FIVE_MINUTES
+
+
+def test_each_component_names_its_code_and_a_command() -> None:
+    """The paths and the command lines in the tables of components exist."""
+    command = app.load_all()
+    lines = _sections(ASSESSMENT.read_text(encoding="utf-8"))["Components"]
+    rows = [line.split(" | ") for line in lines if line.startswith("| ") and not line.startswith("| Assessment")]
+
+    for component, code, commands in rows:
+        paths = _spans(code)
+        command_lines = _spans(re.sub(r"\[.*?\]", "", commands))
+        assert paths, component
+        assert [path for path in paths if not (ROOT / "src" / "claudebench" / path).exists()] == []
+        assert [line for line in command_lines if not _is_valid(command, line.split())] == []
 
 
 def test_every_path_resolves() -> None:

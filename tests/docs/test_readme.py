@@ -8,12 +8,13 @@ from pathlib import Path
 
 from tests.docs.newcomer import start_newcomer, write
 
-from claudebench.cli.main import app
+from claudebench.cli.main import EPILOG, FIRST_HELP, app
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-FIRST_STEPS, STEERING = README.split("## The server underneath")[0].split("## Steer")
-LINES_MAX = 139
+BACKLOG, SERVER = README.split("## Use the server")
+FIRST_STEPS, STEERING = BACKLOG.split("### Steer")
+LINES_MAX = 159
 COLUMNS_MAX = 120
 PICTURE_BYTES_MAX = 200_000
 BLOCK = re.compile(r"^```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -38,7 +39,7 @@ def test_the_product_has_one_description() -> None:
     description = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["description"]
 
     for text in (README, app.help or "", (ROOT / "docs/index.md").read_text()):
-        assert description in text.splitlines()[:3]
+        assert description in " ".join(" ".join(text.splitlines()[:4]).split())
 
 
 async def test_the_first_five_minutes(tmp_path: Path) -> None:
@@ -59,9 +60,9 @@ async def test_the_first_five_minutes(tmp_path: Path) -> None:
 async def test_the_steering_commands(tmp_path: Path) -> None:
     """The table's commands correct, reject, merge and drop changes, and choose a model."""
     commands = re.findall(r"`(claudebench [^`]*)`", STEERING)
-    comment, _takeover, reject, merge, drop, _web, work, create, *_pull_requests = commands
+    comment, reject, merge, drop, _web, work, _pull_requests = commands
     work += " --until-empty --check true"
-    tasks = (create, "claudebench task create 'Add a licence'", "claudebench task create 'Explain in README.md'")
+    tasks = [f"claudebench task create '{text}'" for text in ("Fix the race", "Add a licence", "Explain in README.md")]
     repository = "git init -q shop; cd shop; git commit -q --allow-empty -m Begin"
     script = {**SCRIPT, "Fix the race": [[write("race", "fixed"), "Fixed."]]}
     script["Add a licence"] = [*SCRIPT["Add a licence"], [write("test_licence", "MIT"), "Tested."]]
@@ -71,3 +72,21 @@ async def test_the_steering_commands(tmp_path: Path) -> None:
 
     assert code == 0, printed
     assert sorted(path.name for path in (tmp_path / "ada/shop").glob("[!.]*")) == ["LICENSE", "test_licence"]
+
+
+async def test_the_example_of_the_server(tmp_path: Path) -> None:
+    """The commands switch a pattern, let a worker do a task, and show the task's events."""
+    async with start_newcomer(tmp_path / "ada", {}) as ada:
+        code, printed = await ada.type("".join(BLOCK.findall(SERVER)), tmp_path / "ada")
+
+    assert code == 0, printed
+    for text in ("centralized", "task.created", "task.claimed", "task.completed"):
+        assert text in printed
+
+
+def test_the_first_help_names_the_groups_of_the_server() -> None:
+    """One line of the first help names commands that exist, and that it does not list otherwise."""
+    (line,) = (line for line in EPILOG.splitlines() if line.startswith("The server:"))
+    names = set(line.removeprefix("The server:").replace(",", " ").split())
+
+    assert {"event", "fleet", "server"} <= names <= app.commands.keys() - FIRST_HELP

@@ -39,6 +39,10 @@ FIRST_HELP = frozenset({
     "task", "agent", "approval", "open", "halt", "resume", "undo", "guard", "init", "demo", "up", "status", "stop",
     "doctor", "uninstall", "work", "review", "restart",
 })  # fmt: skip
+EPILOG = f"""{NO_WRAP}\
+The server:   worker, event, coordinate, fleet, server, data, command, bench
+All commands: claudebench help all
+One command:  claudebench help task create"""
 # The commands that do not warn about a server that still runs an older version.
 WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "config"})
 
@@ -48,7 +52,7 @@ WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help",
     cls=SectionedGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"]},
-    epilog=f"{NO_WRAP}All commands: claudebench help all\nOne command:  claudebench help task create",
+    epilog=EPILOG,
 )
 @click.version_option(__version__, message="claudebench %(version)s", help="Print the version.")
 @url_option
@@ -56,7 +60,9 @@ WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help",
 @json_option
 @click.pass_context
 def app(context: click.Context, url: str, token_file: Path | None, json: bool) -> None:
-    """ClaudeBench turns a backlog into checked commits, using your coding agents and a merge queue.
+    """ClaudeBench is a Redis-first, event-driven coordination server for coding agents.
+
+    It turns a backlog into checked commits.
 
     Without a command, it shows what all agents do, and asks the questions that wait for you.
     """
