@@ -129,6 +129,13 @@ def test_the_demo_runs(installed: Installed) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.soak
+def test_the_tour_runs(installed: Installed) -> None:
+    """`claudebench demo server` succeeds from the wheel."""
+    done = installed.run("claudebench", "demo", "server", "--json")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_templates_are_installed(installed: Installed) -> None:
     """`claudebench command new` finds its templates in the wheel."""
     done = installed.run("claudebench", "command", "new", "jottings")

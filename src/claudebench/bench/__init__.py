@@ -1,1 +1,1 @@
-"""The demo, the benchmarks of `claudebench bench`, and the failure drills of `claudebench fleet drill`."""
+"""The demo, the tour, the benchmarks of `claudebench bench`, and the failure drills of `claudebench fleet drill`."""

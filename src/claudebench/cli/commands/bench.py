@@ -70,14 +70,19 @@ def patterns(quick: bool, save: Path | None, json: bool) -> None:
 bench.add_command(lazy("recovery", "commands.drill", "Measure how long a failure affects users."))
 
 
-@click.command(epilog=example("claudebench demo"))
+@click.group(cls=SectionedGroup, invoke_without_command=True, epilog=example("claudebench demo"))
 @json_option
-def demo(json: bool) -> None:
+@click.pass_context
+def demo(context: click.Context, json: bool) -> None:
     """Watch scripted agents turn a backlog into checked commits.
 
     Shows a conflict, a failed check, a denied command, a batch, a rejection, a partial merge and a killed worker on a
     scratch repository. Needs git and no model. Exits with 1 unless main has a passing commit for each task at the end.
     """
+    if context.invoked_subcommand:
+        if json:
+            raise click.UsageError("write --json after the full name of the command: claudebench demo server --json")
+        return
     import asyncio
 
     from claudebench.bench.demo import run_demo
@@ -86,3 +91,27 @@ def demo(json: bool) -> None:
     result = asyncio.run(run_demo(output.print_note if json else output.print_text))
     if json:
         output.print_json(result)
+
+
+@demo.command("server", epilog=example("claudebench demo server --keep"))
+@click.option("--keep", is_flag=True, help="Then open the dashboard's Patterns page, and keep running until Ctrl-C.")
+@json_option
+def tour_server(keep: bool, json: bool) -> None:
+    """Take a tour of the server and its three patterns.
+
+    Shows workers, the guard, todos, a subscriber, a rate limit, a circuit breaker, a vote, a switch of patterns and a
+    leader election, on two servers in a temporary folder. Takes under a minute. Exits with 1 if a check fails.
+    """
+    import signal
+
+    from claudebench.bench.tour.run import open_dashboard, run_steps
+    from claudebench.bench.tour.terminal import open_terminal
+
+    clean_up_when_terminated()
+    with open_terminal(output.print_note if json else output.print_text) as terminal:
+        result = run_steps(terminal)
+        if json:
+            output.print_json(result)
+        if keep:
+            open_dashboard(terminal)
+            signal.pause()
