@@ -68,6 +68,7 @@ class TourFleet:
             CLAUDEBENCH_WORKSPACE=WORKSPACE,  # the temporary folder may be inside a repository
             CLAUDEBENCH_TIMEOUTS=msgspec.json.encode(PATIENT_TIMEOUTS).decode(),
         )
+        terminal.export("CLAUDEBENCH_TODO_TASKS", "on")
         processes = [terminal.start("claudebench up --port 0 --app shop.py --json") for _ in range(2)]
         self.servers = [self._wait_until_ready(process) for process in processes]
         terminal.export("CLAUDEBENCH_URL", self.servers[0].url)

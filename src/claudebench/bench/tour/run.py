@@ -27,6 +27,7 @@ A tour of the server. Each step names its pattern and its component in docs/asse
 
 Everything runs in a temporary folder, and none of your data is used.
 Two servers share one store (Valkey, a fork of Redis), whose address is in CLAUDEBENCH_REDIS_URL.
+Commands go to server 1, unless they name $SERVER_2.
 """
 
 
@@ -47,6 +48,8 @@ STEPS = (
              "core/domains/instances/instances.py", steps.kill_worker),
     TourStep("A and C", "hook.pre_tool and HookValidator", "a tool call is denied",
              "agents/guard/engine.py", steps.deny_tool_call),
+    TourStep("C", "TodoWriteHandler", "todos become tasks",
+             "agents/domains/sessions/todos.py", steps.write_todos),
     TourStep("C", "EventBus", "a subscriber reacts to an event",
              "core/delivery/consumer.py", steps.deliver_event),
     TourStep("B", "@RateLimited", "two servers share a rate limit",

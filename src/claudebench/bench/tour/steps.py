@@ -42,7 +42,7 @@ def spread_tasks(fleet: TourFleet) -> str:
 def kill_worker(fleet: TourFleet) -> str:
     terminal = fleet.terminal
     terminal.kill(fleet.workers.pop(0))
-    terminal.show("# The worker's watchdog reports its death. Without that, 5 s of missed heartbeats would.")
+    terminal.show("# The worker's watchdog reports its death. A worker also counts as dead after 5 s of silence.")
 
     def find_lost_tasks() -> list[str]:
         releases = fleet.list_events("task.released")
@@ -63,6 +63,15 @@ def deny_tool_call(fleet: TourFleet) -> str:
     harmless = fleet.call("hook.pre_tool", tool="Bash", params={"command": "ls"})
     _require(harmless["decision"] == "allow", "the guard has not allowed `ls`")
     return "The call is denied before it runs. `ls` alone is allowed."
+
+
+def write_todos(fleet: TourFleet) -> str:
+    terminal = fleet.terminal
+    terminal.run("claudebench command call system.register instanceId=planner roles='[]' --json")
+    _write_todo_list(fleet, {"Count the stock": "in_progress", "Order more tea": "pending"})
+    _write_todo_list(fleet, {"Count the stock": "completed", "Order more tea": "in_progress"})
+    fleet.call("instance.unregister", instanceId="planner")  # or the scheduler would offer it the next steps' tasks
+    return "Each todo has become a task of its agent, and the task follows the todo's status."
 
 
 def deliver_event(fleet: TourFleet) -> str:
@@ -117,9 +126,12 @@ def switch_under_load(fleet: TourFleet) -> str:
     terminal.show("# The scheduler has used pattern A since step 1. load.py creates tasks until `stop` exists.")
     load = terminal.start("python load.py > created.txt")
     _wait_for_more_tasks(fleet)
-    for pattern in ("B", "C"):
-        terminal.run(f"claudebench server pattern switch scheduler {pattern}")
-        _wait_for_more_tasks(fleet)
+    terminal.run("claudebench server pattern switch scheduler B")
+    _wait_for_more_tasks(fleet)
+    assignment_count = len(fleet.list_events("task.assigned"))  # under B, workers pull and nobody assigns
+    terminal.run("claudebench server pattern switch scheduler C")
+    terminal.wait_for("a leader to assign tasks", lambda: len(fleet.list_events("task.assigned")) > assignment_count)
+    _wait_for_more_tasks(fleet)
     terminal.run("touch stop")
     terminal.wait_for("the load to end", lambda: load.poll() == 0)
     fleet.wait_until_idle()
@@ -149,6 +161,17 @@ def kill_leader(fleet: TourFleet) -> str:
     terminal.run("claudebench task create 'Close the shop'")
     terminal.wait_for("the last task", lambda: fleet.list_tasks(text="Close the shop", status="completed"))
     return "The other server leads with a higher term, and its worker has done a new task."
+
+
+def _write_todo_list(fleet: TourFleet, statuses: dict[str, str]) -> None:
+    """Send a todo list with these texts and statuses, and check that the planner's tasks match it."""
+    todos = ",\n".join(f"    {json.dumps({'content': text, 'status': status})}" for text, status in statuses.items())
+    fleet.terminal.run(f"claudebench command call hook.todo_write --json instanceId=planner todos='[\n{todos}]'")
+    fleet.terminal.run("claudebench task list --assigned-to planner --order asc")
+    tasks = fleet.list_tasks(assignedTo="planner")
+    found = sorted((task["text"], task["status"]) for task in tasks)
+    _require(found == sorted(statuses.items()), f"the tasks do not match the todos: {found}")
+    _require(all("todoId" in task["metadata"] for task in tasks), "a task does not name its todo")
 
 
 def _wait_for_more_tasks(fleet: TourFleet) -> None:
