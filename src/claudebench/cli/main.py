@@ -184,7 +184,7 @@ app.add_section(
     lazy("init", "setup.init", "Guard your coding agents and give them the shared task list."),
     lazy("member", "setup.team", "Share this server with other people."),
     lazy("join", "setup.join", "Use a shared server for your agents and all commands."),
-    lazy("demo", "commands.bench", "Watch scripted agents turn a backlog into checked commits."),
+    lazy("demo", "commands.bench", "Watch scripted agents do a backlog, or tour the server."),
     lazy("up", "setup.up", "Start the server."),
     lazy("status", "setup.background", "Show the server on this machine."),
     lazy("logs", "setup.logs", "Print the local server's log."),

@@ -94,8 +94,11 @@ local function cancel_task(t)
   emit('task.cancelled', 't-' .. t.n, '{' .. task_members(t) .. ',"error":' .. reason .. '}')
 end
 
-local event_type = is_change == '1' and 'hook.todos_changed' or 'hook.todos_written'
-if actor == '' then return {emit(event_type, subject, payload), 0} end
+local function emit_list()
+  return emit(is_change == '1' and 'hook.todos_changed' or 'hook.todos_written', subject, payload)
+end
+
+if actor == '' then return {emit_list(), 0} end
 -- Claude Code, whose tools change single todos, has one list for a session and its subagents.
 local owner = is_change == '1' and session_of(actor) or actor
 local previous_todos = load_todos(owner)
@@ -134,4 +137,4 @@ if is_same_list(todos, previous_todos) then return {last_position(), newest} end
 if limits then redis.call('HSET', k_inst(owner), 'plan', summarise(todos)) end
 redis.call('ZADD', k_todolists, now_ms, owner)
 redis.call('ZREMRANGEBYRANK', k_todolists, 0, -LISTS_MAX - 1)
-return {emit(event_type, subject, payload), newest}
+return {emit_list(), newest}
