@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from claudebench.agents.domains.hooks.chain import hook
-    from claudebench.agents.guard.model import Decision
+    from claudebench.agents.guard.model import Decision, ToolCall
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.client import Client
     from claudebench.client.events import EventsLost
@@ -85,6 +85,7 @@ __all__ = [
     "Stale",
     "TaskFailed",
     "TimedOut",
+    "ToolCall",
     "Unavailable",
     "Worker",
     "cached",
@@ -108,6 +109,7 @@ _MODULES = {
     "Consistency": "core.patterns.label",
     "Context": "core.rpc.context",
     "Decision": "agents.guard.model",
+    "ToolCall": "agents.guard.model",
     "Delivery": "core.delivery.subscription",
     "Event": "core.log.event",
     "EventType": "core.log.event",
