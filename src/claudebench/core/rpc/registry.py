@@ -87,12 +87,14 @@ class HandlerRegistry:
         """Return a command that is available over `transport`; an empty transport is a call inside the server.
 
         Raises:
-            UnknownCommand: it does not exist; `nearest` is the most similar name.
+            UnknownCommand: it lacks this transport, or does not exist; `nearest` is then the most similar name.
         """
         bound = self.bound.get(name)
-        if bound is None or (transport and transport not in bound.command.transports):
+        if bound is None:
             name = name[:NAME_MAX]
             raise UnknownCommand(f"unknown command {name!r}", nearest=nearest(name, self.bound))
+        if transport and transport not in bound.command.transports:
+            raise UnknownCommand(f"{name} is not served over {transport}; add that to the `transports` of its handler")
         return bound
 
     def find_tool(self, name: str) -> CommandSpec:
