@@ -40,6 +40,7 @@ READERS = {
     "*.md": ("docs/test_assessment.py", "docs/test_glossary.py", "docs/test_links.py"),
     "docs/how-to/*": ("docs/test_reference_pages.py",),  # the reference marks what no guide uses
     "docs/reference/*": ("docs/test_reference_pages.py",),
+    "examples/*": ("docs/test_example_programs.py", "docs/test_reference_pages.py"),
     "src/*": ("docs/test_reference_pages.py",),
 }
 

@@ -2,6 +2,7 @@
 
 With `--check`, write nothing and exit with 1 if a file is outdated. Each page has one function, listed in `PAGES`;
 `client_code.py` generates the methods, and `measurements.py` the figures of the benchmarks.
+`included_examples.py` copies the programs in examples/ into the guides.
 """
 
 from __future__ import annotations
@@ -1011,6 +1012,7 @@ def main(arguments: list[str]) -> int:
     files = {SOURCE / "client" / "generated" / f"{name}.py": render for name, render in client_files.items()}
     files |= {TARGET / f"{name}.md": render for name, render in PAGES.items()}
     files |= runpy.run_path(str(ROOT / "scripts" / "measurements.py"))["FILES"]
+    files |= runpy.run_path(str(ROOT / "scripts" / "included_examples.py"))["FILES"]
     files |= {MONITORING / "claudebench.rules.yml": rule_file, MONITORING / "claudebench.dashboard.json": dashboard}
     outdated = []
     for path, render in files.items():

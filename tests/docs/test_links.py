@@ -9,7 +9,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
-DOCUMENTS = [*DOCS.rglob("*.md"), *ROOT.glob("*.md"), *ROOT.glob("benchmarks/**/README.md"), ROOT / "llms.txt"]
+READMES = [*ROOT.glob("benchmarks/**/README.md"), ROOT / "examples" / "README.md"]
+DOCUMENTS = [*DOCS.rglob("*.md"), *ROOT.glob("*.md"), *READMES, ROOT / "llms.txt"]
 FENCED = re.compile(r"^ *```.*?^ *```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\]\((?!\w+://)([^)#\s]*)#?([^)\s]*)\)")
 

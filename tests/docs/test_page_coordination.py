@@ -24,7 +24,7 @@ def test_the_examples_run(shared: Server, monkeypatch: pytest.MonkeyPatch, capsy
     names: dict[str, Any] = {"__name__": "example"}
     for code in re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL):
         exec(code, names)
-    assert capsys.readouterr().out.splitlines() == ["decided yes", "1", "2 []"]
+    assert capsys.readouterr().out.splitlines() == ["1", "2 []"]
 
 
 @pytest.mark.asyncio(loop_scope="session")

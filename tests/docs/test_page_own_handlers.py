@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+import os
 import re
+import subprocess
+import sys
 from pathlib import Path
 
+import pytest
+from mcp import Client, StdioServerParameters
+
+from claudebench import ClaudeBenchError
 from claudebench.testing import serve
 
 ROOT = Path(__file__).parents[2]
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-LINES_MAX = 15
 PAGE = "docs/how-to/own-handlers.md"
 
 
@@ -19,29 +27,60 @@ def blocks(path: str, holds: str) -> dict[str, str]:
     return {language: text for language, text in reversed(found) if holds in text}
 
 
-async def test_the_first_handler_runs(tmp_path: Path) -> None:
-    """The first handler has at most fifteen lines and responds at the path shown there."""
-    shown = blocks(PAGE, "standup")
-    (tmp_path / "standup.py").write_text(shown["python"])
-    curl = re.search(r"localhost:7420/w/\S+ config workspace\)(\S+) .* -d '(.*)'", shown["sh"])
-    assert curl
+def run_shell(line: str, folder: Path, environment: dict[str, str]) -> str:
+    return subprocess.check_output(["sh", "-c", line], cwd=folder, env=environment, text=True)
 
-    app = str(tmp_path / "standup.py")
-    async with serve(tmp_path / "data", "--app", app) as server, server.client() as client:
+
+async def test_the_first_command_is_served_wherever_the_page_calls_it(tmp_path: Path) -> None:
+    """The command line, curl, `claudebench mcp`, the program that `init` installs and `/mcp` all return its reply."""
+    (tmp_path / "standup.py").write_text(blocks(PAGE, "team.standup")["python"])
+    _, start, *calls = blocks(PAGE, "team.standup")["sh"].splitlines()
+    tool_call = blocks(PAGE, "tools/call")["sh"].strip()
+    expected = {"doing": {"write the docs": "w"}}
+    assert start == "claudebench up --detach --app standup.py"
+
+    async with serve(tmp_path / "data", "--app", str(tmp_path / "standup.py")) as server, server.client() as client:
         await client.call("system.register", instanceId="w", roles=[])
         await client.call("task.create", text="write the docs")
         await client.call("task.claim", instanceId="w")
-        response = await client.post(curl[1], curl[2].encode())
+        environment = {
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "HOME": str(tmp_path),
+            "CLAUDEBENCH_DATA_DIR": str(server.data_dir),
+        }
 
-    assert response.json == {"doing": {"write the docs": "w"}}
-    assert len([line for line in shown["python"].splitlines() if line]) <= LINES_MAX
-    assert "claudebench up --detach --app standup.py\n" in shown["sh"]
+        async def run(line: str) -> str:
+            return await asyncio.to_thread(run_shell, line.replace("localhost:7420", server.url), tmp_path, environment)
+
+        assert [json.loads(await run(line)) for line in calls] == [expected, expected]
+        reply = json.loads(await run(f"{tool_call} --url {server.url}"))
+        assert reply["result"]["structuredContent"] == expected
+
+        await run("claudebench init --agent claude-code --no-check")
+        entry = json.loads((tmp_path / ".claude.json").read_text())["mcpServers"]["claudebench"]
+        installed = StdioServerParameters(command=entry["command"], args=entry["args"], env=environment, cwd=tmp_path)
+        for target in (installed, f"{server.url}/mcp"):
+            async with Client(target) as agent:
+                tools = {tool.name: tool.description for tool in (await agent.list_tools()).tools}
+                assert tools["standup"] == "Show who works on what."
+                assert (await agent.call_tool("standup", {})).structured_content == expected
+
+
+async def test_a_missing_transport_is_named(tmp_path: Path) -> None:
+    """The error for a command without the caller's transport names that transport, and suggests no command."""
+    program = blocks(PAGE, "team.standup")["python"]
+    (tmp_path / "standup.py").write_text(program.replace('"jsonrpc", ', ""))
+
+    async with serve(tmp_path / "data", "--app", str(tmp_path / "standup.py")) as server, server.client() as client:
+        with pytest.raises(ClaudeBenchError, match="is not served over jsonrpc") as refusal:
+            await client.call("team.standup")
+
+    assert "nearest" not in refusal.value.data
 
 
 async def test_the_app_of_the_how_to_runs(tmp_path: Path) -> None:
     """Handler, store and script on the how-to page form a working app."""
-    command = blocks(PAGE, '@handler("notes.add"')["python"]
-    store = blocks(PAGE, "class Notes")["python"]
+    program = blocks(PAGE, "class Notes")["python"]
     package = tmp_path / "notes"
     (package / "scripts").mkdir(parents=True)
     (package / "__init__.py").touch()
@@ -49,7 +88,7 @@ async def test_the_app_of_the_how_to_runs(tmp_path: Path) -> None:
     (package / "handlers.py").write_text(
         "import msgspec\nfrom claudebench import *\n\n"
         "class Add(msgspec.Struct, forbid_unknown_fields=True):\n    text: str\n\n"
-        f"class Added(msgspec.Struct):\n    number: int\n\n{store}\n{command}"
+        f"class Added(msgspec.Struct):\n    number: int\n\n{program}"
     )
 
     app = str(package / "handlers.py")

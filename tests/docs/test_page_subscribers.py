@@ -23,9 +23,9 @@ async def events_of(client: RawClient, type_: str) -> list[dict[str, Any]]:
 
 
 async def test_the_app_of_the_page_works(tmp_path: Path) -> None:
-    """The app loads, counts each finished task once, and creates a follow-up for each failed one."""
+    """The app loads, and counts each finished task once."""
     files = FILE.findall(PAGE.read_text(encoding="utf-8"))
-    assert len(files) == 4
+    assert len(files) == 2
     for name, text in files:
         path = tmp_path / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -41,15 +41,11 @@ async def test_the_app_of_the_page_works(tmp_path: Path) -> None:
         await client.call("task.complete", id=one, instanceId="w")
         await client.call("task.fail", id=two, instanceId="w", error="no", retryable=False)
 
-        async def is_followed() -> bool:
-            return len(await events_of(client, "task.created")) == 3
-
-        await eventually(is_followed)
         counted = await eventually(lambda: _two(client))
         assert sorted(each["subject"] for each in counted) == ["task.completed", "task.failed"]
         assert (await client.call("event.dead.list"))["deadLetters"] == []
         groups = {each["group"] for each in (await client.call("event.lag"))["groups"]}
-        assert groups >= {"tally.handlers.count", "follow-up", "announce"}
+        assert "tally.handlers.count" in groups
 
 
 async def _two(client: RawClient) -> list[dict[str, Any]]:

@@ -21,8 +21,8 @@ PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "workers.md"
 @pytest.mark.asyncio(loop_scope="session")
 async def test_the_first_worker_of_the_page_runs(shared: Server, tmp_path: Path) -> None:
     """The first program runs a task that the second one creates, and the second one prints the result."""
-    worker_program, caller_program, *_ = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    (tmp_path / "images.py").write_text(worker_program)
+    worker_program, last_lines, caller_program, *_ = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    (tmp_path / "images.py").write_text(worker_program + last_lines)
     (tmp_path / "call.py").write_text(caller_program)
     environment = os.environ | {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": uuid4().hex}
     worker = await asyncio.create_subprocess_exec(sys.executable, "images.py", cwd=tmp_path, env=environment)
