@@ -9,7 +9,7 @@ import msgspec
 
 from claudebench import Breaker, Context, Policy, RateLimit, handler
 
-POLICY = Policy(rate=RateLimit(5, per_s=3600), timeout_s=5, breaker=Breaker(failures=2, open_s=30))
+POLICY = Policy(rate=RateLimit(100, per_s=60), timeout_s=5, breaker=Breaker(failures=10, open_s=30))
 
 
 class Ticket(msgspec.Struct, forbid_unknown_fields=True):
@@ -39,12 +39,15 @@ if __name__ == "__main__":  # a demonstration on a temporary server
 
     async def demonstrate(data_dir: Path) -> None:
         async with serve(data_dir, "--app", __file__) as server, server.client() as client:
-            for number in range(1, 7):
-                key = f"SHOP-{number}"
+            print("SHOP-1: created", await client.call("ticket.import", key="SHOP-1"))
+            seen = set()
+            for number in range(2, 200):
                 try:
-                    print(f"{key}: created", await client.call("ticket.import", key=key))
+                    await client.call("ticket.import", key=f"SHOP-{number}")
                 except ClaudeBenchError as error:
-                    print(f"{key}: {type(error).__name__}: {error.message}")
+                    if error.code not in seen:  # print the first error of each kind
+                        print(f"SHOP-{number}: {type(error).__name__}: {error.message}")
+                    seen.add(error.code)
 
     with TemporaryDirectory() as folder:
         asyncio.run(demonstrate(Path(folder, "data")))

@@ -17,10 +17,8 @@ OUTPUT_STARTS = {
     "circuit_breaker.py": [
         "SHOP-1: created t-1",
         "SHOP-2: Internal",
-        "SHOP-3: Internal",
-        "SHOP-4: Unavailable: ticket.import is not available, because its circuit is open",
-        "SHOP-5: Unavailable: ticket.import is not available, because its circuit is open",
-        "SHOP-6: RateLimited",
+        r"SHOP-\d+: Unavailable: ticket.import is not available, because its circuit is open",
+        r"SHOP-1\d\d: RateLimited",
     ],
     "hook.py": ["git push: allow", "git push with FREEZE: deny: A release is being prepared."],
     "mcp_tool.py": [
@@ -35,7 +33,7 @@ OUTPUT_STARTS = {
     ],
     "worker.py": ["t-1 returned {'width': 320}", "t-2 returned {'width': 640}", "t-3 returned {'width': 1280}"],
 }
-"""How each line of an example's output starts."""
+"""A regular expression for the start of each line of an example's output."""
 
 
 def find_processes(home: Path) -> list[psutil.Process]:
@@ -55,7 +53,7 @@ def test_an_example_runs_by_itself(name: str, tmp_path: Path) -> None:
 
     assert (result.returncode, result.stderr) == (0, "")
     for line, start in zip(result.stdout.splitlines(), OUTPUT_STARTS[name], strict=True):
-        assert line.startswith(start)
+        assert re.match(start, line)
     assert find_processes(tmp_path) == []
     assert list(tmp_path.iterdir()) == []
 
