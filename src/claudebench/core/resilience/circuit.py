@@ -35,7 +35,8 @@ class Permit(NamedTuple):
     `generation` is the number of the newest change of any circuit at that time. If the circuit has changed its state
     since, the report of the call is ignored. `probe` is the number of a probe of a half-open circuit, else 0.
     `is_local` is set if the memory of this process decided, not the store. `pending` is set if the first script of the
-    command makes the rest of the decision.
+    command makes the rest of the decision. `follows_failure` is set if the store has counted failures, which this
+    call's success must reset.
     """
 
     circuit: str
@@ -44,6 +45,7 @@ class Permit(NamedTuple):
     probe: int = 0
     is_local: bool = False
     pending: PendingDecision | None = None
+    follows_failure: bool = False
 
 
 class PendingDecision(Protocol):

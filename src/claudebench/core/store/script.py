@@ -253,7 +253,7 @@ class ScriptText:
         self._checked: dict[LuaScript, ScriptText] = {}
 
     def after(self, check: LuaScript) -> ScriptText:
-        """Return a text that runs `check` first, with the last arguments of the call, and returns its reply if any.
+        """Return a text that runs `check` first, with the last arguments of the call, and returns its error if any.
 
         A reply that is stored for the idempotency key of the call is returned in any case.
         """
@@ -507,6 +507,6 @@ do
 local refusal = (function(ARGV)
 {check.text}
 end)({{{values}}})
-if refusal[1]{unless_stored if script.is_keyed else ""} then return refusal end
+if (refusal[1] or 0) < 0{unless_stored if script.is_keyed else ""} then return refusal end
 end
 {text}"""
