@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs" / "how-to").glob("*.md"))]
+PAGES = sorted((ROOT / "docs" / "how-to").glob("*.md"))
 COPY = re.compile(
     r"(?P<start><!-- copied from (?P<path>examples/\S+) by scripts/reference.py -->\s+```python\n).*?(?=^```$)",
     re.MULTILINE | re.DOTALL,

@@ -253,7 +253,10 @@ def earlier_work(handover: Handover) -> str:
 
 def _describe_plan(plan: Sequence[PlanStep]) -> Iterator[str]:
     if plan:
-        yield "This task is a step of an agent's todo list. Do only this step, because the others are separate tasks:"
+        yield (
+            "This task is a step of the todo list of an agent that has stopped. Its changes are in this checkout, and "
+            "may be uncommitted. Each step is a separate task:"
+        )
     for step in plan:
         state = "your task" if step.is_this_task else step.status.replace("_", " ")
         yield f"- {step.content} ({state})"
