@@ -128,6 +128,17 @@ async def test_an_empty_claim_reports_a_task_that_awaits_the_leader(ledger: Sche
     assert suitable.claimed or suitable.awaits_leader
 
 
+async def test_an_empty_claim_reports_a_task_that_another_worker_ignores(ledger: ScheduledLedger) -> None:
+    """A task that is reserved for an instance that never claims does not look like an empty queue."""
+    await ledger.register("idle")
+    await ledger.create()
+    await ledger.schedule()
+    await ledger.register("a")
+    result = (await ledger.tasks.claim(ledger.origin("a"), 1, None)).result
+
+    assert result.claimed or result.awaits_leader
+
+
 async def test_a_worker_dies(ledger: ScheduledLedger, check_guarantee: CheckGuarantee) -> None:
     """Another worker gets the tasks of a dead one, which cannot complete them any more."""
     await ledger.register("a", capacity=4)

@@ -126,9 +126,10 @@ end
 local function is_taken(t, i) return t.owner ~= '' and t.owner ~= i and not t.options.placed_ms end
 
 -- Returns a task that instance i can do and that another worker has not started within IGNORED_MS of its reservation,
--- or nil. Checks the PLACED_CHECKED oldest reservations.
-local function first_ignored(i, limits)
-  for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '-inf', now_ms - IGNORED_MS, 'LIMIT', 0, PLACED_CHECKED)) do
+-- or nil. Checks the PLACED_CHECKED oldest reservations. `age_ms` replaces IGNORED_MS.
+local function first_ignored(i, limits, age_ms)
+  local until_ms = now_ms - (age_ms or IGNORED_MS)
+  for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '-inf', until_ms, 'LIMIT', 0, PLACED_CHECKED)) do
     local t = load_task(n)
     if t.owner ~= i and covers(limits, t.sig) and not is_denied(t, i) then return t end
   end

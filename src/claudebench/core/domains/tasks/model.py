@@ -588,7 +588,7 @@ class TaskClaimResult(msgspec.Struct, rename="camel"):
     task_id: str | UnsetType = UNSET
     task: Task | UnsetType = UNSET
     awaits_leader: (
-        Annotated[bool, Meta(description="A suitable task is ready, but the centralized scheduler has not assigned it")]
+        Annotated[bool, Meta(description="A suitable task is ready, and the scheduler's leader may still assign it")]
         | UnsetType
     ) = UNSET
 

@@ -6,7 +6,7 @@
 -- KEYS  task session sigs placed wake inst
 -- ARGV  given_ms actor meta claims_max lease_ms halted awaited
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}, or without a task
--- {'', deadline_ms, 1 if the leader has yet to assign a task that the actor can do, else 0}.
+-- {'', deadline_ms, 1 if the leader may still give the actor a ready task, else 0}.
 -- It claims no further task when the reply has BYTES_MAX bytes. If agents are halted, `halted` is the reason.
 -- With the task numbers `awaited`, it claims only these and their dependencies, also beyond the capacity.
 local BYTES_MAX = 1048576
@@ -64,7 +64,10 @@ for count = 1, room or tonumber(claims_max) do
     bytes = bytes + #(value or '')
   end
 end
-if reply[1] == '' then reply[3] = is_assigned and awaited == '' and best(actor, limits) and 1 or 0 end
+if reply[1] == '' then
+  local awaits_leader = is_assigned and awaited == '' and (best(actor, limits) or first_ignored(actor, limits, 0))
+  reply[3] = awaits_leader and 1 or 0
+end
 -- An empty reply is not stored for the idempotency key, so a waiting claim can try again with the same key.
 reply.is_repeatable = reply[1] == ''
 return reply
