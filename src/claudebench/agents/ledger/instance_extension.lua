@@ -12,11 +12,12 @@ local function after_instance_ended(i, has_died)
     if has_died and is_held then
       t.queued_ms = now_ms - #todos + position -- the next agent gets the tasks in the order of the list
       lose_task(t, 'owner died')
-    elseif not has_died and (is_held or t and is_ready(t)) then
+      todo.ending = 'released'
+    elseif is_held then
       local reason = '"the session ended before this todo was done"'
       finish(t, 'cancelled', 'error', reason)
       emit('task.cancelled', 't-' .. t.n, '{' .. task_members(t) .. ',"error":' .. reason .. '}')
-      todo.is_suspended = true
+      todo.ending = 'cancelled'
     end
   end
   if todos[1] then store_todos(i, todos, false) end

@@ -195,9 +195,9 @@ def _todos_of(event: Json) -> list[Json] | None:
         todos = params.get(list_field)
         if not isinstance(todos, list):
             return None
-        return [
-            _todo(todo, text_field) for todo in todos if isinstance(todo, dict) and todo.get("status") not in _REMOVED
-        ]
+        # One item without a text must not cost the whole list.
+        items = [_todo(todo, text_field) for todo in todos if isinstance(todo, dict)]
+        return [item for item in items if isinstance(item.get("content"), str) and "removed" not in item]
     if tool == "TaskUpdate" and isinstance(response, dict) and response.get("success"):
         return [_todo({**params, "id": params.get("taskId")}, "subject")]
     if tool == "TaskCreate" and isinstance(response, dict):

@@ -128,14 +128,16 @@ class CheckoutFinder:
                 self._caseless.discard(oldest)
         return [located[path] for path in directories]
 
-    async def find_role(self, directory: str, address: str) -> str:
+    async def find_role(self, directory: str, address: str, *, needs_repository: bool = False) -> str:
         """Return the role of the sessions in a directory's checkout, such as `checkout.shop.3fa2c1d4`.
 
-        It is '' while the disk does not respond.
+        It is '' while the disk does not respond, and with `needs_repository` also outside a repository.
         """
         try:
             (location,) = await self.locate([directory], address)
         except ThreadsBusy:
+            return ""
+        if needs_repository and not location.name:
             return ""
         _, checkout = location.workplace
         name = _INVALID_IN_ROLE.sub("-", posixpath.basename(checkout))[:ROLE_NAME_MAX]

@@ -2334,7 +2334,7 @@ class TaskClaimResult(ApiType, kw_only=True):
     task_id: str | None = None
     task: Task | None = None
     awaits_leader: bool | None = None
-    """A suitable task is ready, but the centralized scheduler has not assigned it"""
+    """A suitable task is ready, and the scheduler's leader may still assign it"""
 
 
 class TaskComment(ApiType, kw_only=True):
@@ -2588,8 +2588,7 @@ class Todo(ApiType, kw_only=True):
     content: str
     status: str
     active_form: str | None = None
-    id: str | None = None
-    """What the agent calls the todo"""
+    id: str | int | None = None
     description: str | None = None
     """Details, for the todo's task"""
 

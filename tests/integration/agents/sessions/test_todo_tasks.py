@@ -55,6 +55,10 @@ async def states(client: RawClient) -> list[tuple[str, str]]:
     return [(task["status"], task.get("assignedTo", "")) for task in await list_tasks(client)]
 
 
+async def find_workspace(session: AgentSession) -> str:
+    return str((await session.client.call("session.get", id=session.name))["session"]["workspace"])
+
+
 @asynccontextmanager
 async def killed_afterwards(client: RawClient) -> AsyncIterator[AgentSession]:
     """Yield a session whose process is killed at the end of the block, and wait until the server has noticed."""
@@ -175,14 +179,15 @@ async def test_a_normal_end_cancels_the_open_tasks_until_the_session_is_resumed(
 
 
 async def test_a_list_does_not_undo_what_the_user_did(asking: RawClient) -> None:
-    """A task that the user cancelled or completed stays so when the agent writes its list again."""
+    """A task that the user retried, completed or cancelled stays so when the agent writes its list again."""
     session = await AgentSession(asking).join()
     await write(session, PLAN)
+    await asking.call("task.retry", id="t-1")
     await asking.call("task.complete", id="t-2", result={})
     await asking.call("task.cancel", id="t-3")
     await write(session, PLAN | {"Add the page": "in_progress"})
 
-    assert [status for status, _ in await states(asking)] == ["completed", "completed", "cancelled"]
+    assert [status for status, _ in await states(asking)] == ["pending", "completed", "cancelled"]
 
 
 async def test_another_agent_continues_after_a_kill(asking: RawClient, shared: Server) -> None:
@@ -206,7 +211,7 @@ async def test_another_agent_continues_after_a_kill(asking: RawClient, shared: S
         "- Add the page (pending)",
     ]
     await eventually(lambda: is_caught_up(shared))
-    assert await differences(shared, (await asking.call("session.get", id=first.name))["session"]["workspace"]) == []
+    assert await differences(shared, await find_workspace(first)) == []
 
 
 async def test_open_todos_stay_in_their_checkout(asking: RawClient) -> None:
@@ -223,6 +228,16 @@ async def test_open_todos_stay_in_their_checkout(asking: RawClient) -> None:
     assert "open todo of a session that has ended" in (await asking.call("task.why", id="t-2"))["explanation"]
 
 
+async def test_a_todo_cannot_be_taken_over(asking: RawClient, shared: Server) -> None:
+    """A takeover is refused, because its worktree would lack the agent's changes."""
+    session = await AgentSession(asking).join()
+    await write(session, PLAN)
+
+    async with shared.client(token=shared.operator_token, workspace=await find_workspace(session)) as user:
+        with pytest.raises(Conflict, match="has no worktree"):
+            await user.call("change.take_over", id="t-2")
+
+
 async def test_a_resumed_agent_gets_back_what_is_still_free(asking: RawClient) -> None:
     """It is informed of the todo that another agent has taken, and its list no longer changes that task."""
     async with killed_afterwards(asking) as first:
@@ -233,14 +248,51 @@ async def test_a_resumed_agent_gets_back_what_is_still_free(asking: RawClient) -
     await write(resumed, {"Migrate": "completed", "Add the page": "pending"})
 
     assert await states(asking) == [("completed", "claude-1"), ("in_progress", "claude-2"), ("pending", "claude-1")]
-    assert "Do not do them again: Migrate (in progress, claude-2)" in reply["hookSpecificOutput"]["additionalContext"]
+    assert (
+        "claude-2 has taken over this todo of yours. Do not do it: Migrate"
+        in reply["hookSpecificOutput"]["additionalContext"]
+    )
+
+
+async def test_a_todo_that_another_agent_gave_back_is_not_completed_unseen(asking: RawClient) -> None:
+    """A resumed agent that ticks off a todo because another agent has taken it does not complete the task."""
+    async with killed_afterwards(asking) as first:
+        await write(first, PLAN)
+    second = await AgentSession(asking).join()
+    await second.use("next_task")
+    await second.use("finish_task", outcome="given_back", summary="no time")
+    resumed = await AgentSession(asking, session_id=first.session_id).join()
+    await write(resumed, PLAN | {"Migrate": "completed"})
+
+    assert (await states(asking))[1] == ("pending", "")
+
+
+async def test_a_new_plan_can_use_the_same_ids(asking: RawClient) -> None:
+    """An id that is repeated in a list, or that belonged to a completed todo, gets a task of its own."""
+    await asking.call("system.register", instanceId="planner", roles=[])
+    await asking.call("hook.todo_write", instanceId="planner", todos=[{"id": 1, "content": "A", "status": "completed"}])
+    todos = [{"id": 1, "content": content, "status": "pending"} for content in "BC"]
+    await asking.call("hook.todo_write", instanceId="planner", todos=todos)
+
+    tasks = [(task["text"], task["status"]) for task in await list_tasks(asking)]
+    assert tasks == [("A", "completed"), ("B", "pending"), ("C", "pending")]
+
+
+async def test_a_change_of_directory_does_not_strand_todos(asking: RawClient) -> None:
+    """Outside a repository, the todos belong to the directory in which their session has started."""
+    todos = {"todos": [{"content": "Migrate", "status": "pending"}, {"content": "", "status": "pending"}]}
+    async with killed_afterwards(asking) as first:
+        await first.hook("PostToolUse", cwd="/usr", tool_name="TodoWrite", tool_input=todos, tool_response={})
+    second = await AgentSession(asking).join()
+
+    assert (await second.use("next_task"))["text"] == "Migrate"
 
 
 async def test_the_last_hook_of_a_killed_agent_counts(asking: RawClient) -> None:
     """A todo whose completion arrives after the agent's death is not done again, and the others stay free."""
     async with killed_afterwards(asking) as session:
         await write(session, PLAN)
-    await write(session, PLAN | {"Migrate": "completed", "Celebrate": "pending"})
+    await write(session, PLAN | {"Add the model": "pending", "Migrate": "completed", "Celebrate": "pending"})
 
     assert await states(asking) == [("completed", "claude-1"), ("completed", "claude-1"), ("pending", "")]
 

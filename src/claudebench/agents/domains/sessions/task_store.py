@@ -255,7 +255,7 @@ def _describe_plan(plan: Sequence[PlanStep]) -> Iterator[str]:
     if plan:
         yield (
             "This task is a step of the todo list of an agent that has stopped. Its changes are in this checkout, and "
-            "may be uncommitted. Each step is a separate task:"
+            "may be uncommitted. Each step is a separate task, which you get from next_task:"
         )
     for step in plan:
         state = "your task" if step.is_this_task else step.status.replace("_", " ")

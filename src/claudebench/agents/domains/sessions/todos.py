@@ -29,6 +29,7 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.validation import check_size
 from claudebench.core.store.script import LuaScript
+from claudebench.core.telemetry.throttled_log import ThrottledLog
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -52,6 +53,7 @@ TODOS_BYTES_MAX = 262_144
 REASON = "the agent owns its list, and the server keeps its copy and its tasks in step"
 
 _encode = msgspec.json.Encoder().encode
+_warn = ThrottledLog.to_log("warning")
 _pack = msgspec.msgpack.Encoder().encode
 
 
@@ -61,7 +63,7 @@ class Todo(msgspec.Struct, rename="camel"):
     content: TodoText
     status: TodoStatus
     active_form: TodoText | UnsetType = UNSET
-    id: TodoId | UnsetType = UNSET
+    id: TodoId | int | UnsetType = UNSET
     description: TodoDescription | UnsetType = UNSET
 
 
@@ -150,25 +152,31 @@ class TodoStore:
     settings: Settings
 
     async def write(
-        self, origin: Origin, subject: str, todos: list[Json], *, role: str, is_change: bool
+        self, origin: Origin, subject: str, todos: list[Json], *, is_change: bool, role: str | None
     ) -> Change[None]:
         """Replace the list of the actor, or change single todos. A list that stays the same appends no event.
 
-        `todos` has each `Todo` or `TodoChange` as JSON, `subject` is the event's subject. With a `role`, each new todo
-        becomes a task that requires it.
+        `todos` has each `Todo` or `TodoChange` as JSON, `subject` is the event's subject. Unless `role` is None, each
+        new todo becomes a task that requires it. The role '' stands for that of the actor's own checkout.
         """
         member = member_of(origin.actor)
-        items = [_to_item(todo_id, todo, role, member) for todo_id, todo in zip(_list_ids(todos), todos, strict=True)]
-        position, newest_task = await self.connection.change(
+        ids = [todo["id"] for todo in todos] if is_change else _list_ids(todos)
+        items = [
+            _to_item(todo_id, todo, member, has_task=role is not None) for todo_id, todo in zip(ids, todos, strict=True)
+        ]
+        position, newest_task, problem = await self.connection.change(
             WRITE,
             origin,
             subject,
             _pack(items),
             int(is_change),
             _encode({"todos": todos}),
+            role or "",
             QUEUE_MAX,
             self.settings.priority_aging,
         )
+        if problem:
+            _warn("todos got no tasks", instance=origin.actor, reason=problem.decode())
         if newest_task:  # so that its number is not used again after a data loss
             await self.connection.witness.reserve(origin.workspace, newest_task)
         return Change(position.decode(), result=None)
@@ -183,18 +191,15 @@ class TodoStore:
 
 
 def _list_ids(todos: list[Json]) -> Iterator[str]:
-    """Yield the id of each todo. One without an id gets a hash of its text, which is numbered if the text repeats."""
+    """Yield a different id for each todo of a list: its own, or a hash of its text. Repeated ones are numbered."""
     repeats: Counter[str] = Counter()
     for todo in todos:
-        if "id" in todo:
-            yield todo["id"]
-            continue
-        digest = sha256(todo["content"].encode()).hexdigest()[:12]
-        repeats[digest] += 1
-        yield digest if repeats[digest] == 1 else f"{digest}-{repeats[digest]}"
+        todo_id = str(todo["id"]) if "id" in todo else sha256(todo["content"].encode()).hexdigest()[:12]
+        repeats[todo_id] += 1
+        yield todo_id if repeats[todo_id] == 1 else f"{todo_id}#{repeats[todo_id]}"
 
 
-def _to_item(todo_id: str, todo: Json, role: str, member: str) -> TodoItem:
+def _to_item(todo_id: str, todo: Json, member: str, *, has_task: bool) -> TodoItem:
     content = todo.get("content", "")
     text = content[:TEXT_MAX]
     description = todo.get("description") or (content if content != text else "")
@@ -208,8 +213,8 @@ def _to_item(todo_id: str, todo: Json, role: str, member: str) -> TodoItem:
         task_text=_encode(text).decode() if text else "",
         task_description=_encode(description).decode() if description else "",
     )
-    if role and text:
-        request = TaskCreateRequest(text=text, description=description, requires=[role], metadata={"todoId": todo_id})
+    if has_task and text:
+        request = TaskCreateRequest(text=text, description=description, metadata={"todoId": todo_id})
         item.task = task_to_create(request, member=member)
     return item
 
@@ -254,10 +259,11 @@ async def _write(
     todos = mask_json(msgspec.to_builtins(request.todos))
     origin = context.origin(request.instance_id or "")
     subject = request.session_id or request.instance_id or "-"
-    role = ""
+    role = None
     is_unattended = request.worker_task or context.identity.task
     if store.settings.todo_tasks == "on" and not is_unattended:
-        role = await store.checkouts.find_role(request.cwd or "/", context.caller.host)
+        # An agent can move to another worktree. Outside a repository, its directory does not reveal its checkout.
+        role = await store.checkouts.find_role(request.cwd or "/", context.caller.host, needs_repository=True)
     context.record_change(await store.write(origin, subject, todos, role=role, is_change=is_change))
     return HookProcessed(processed=True)
 

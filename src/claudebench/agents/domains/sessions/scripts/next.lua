@@ -1,7 +1,7 @@
 -- next: starts the most urgent free task, or the task n, for the session `actor`.
 --
 -- flags  allow-oom
--- uses  presence sweep session claiming refuse event instructions todo_lists
+-- uses  presence sweep session claiming refuse event instructions todo_lists agent_sessions
 -- KEYS  task ls memory work session
 -- ARGV  given_ms actor meta n keep_going
 -- A session that works on a task gets it again.
@@ -24,6 +24,15 @@ local function plan_rows(t)
     end
   end
   return rows
+end
+
+-- Informs the session whose todo a task was made from that the actor has taken it. It reads this if it returns.
+local function notify_planner(t)
+  local planner = redis.call('HGET', k_task(t.n), 'plan')
+  if not planner or planner == actor then return end
+  local text, doc = unpack(redis.call('HMGET', k_task(t.n), 'text', 'doc'))
+  local content = text and cjson.decode(text) or cjson.decode(doc).text
+  send_message(planner, '', nil, cjson.encode(actor .. ' has taken over this todo of yours. Do not do it: ' .. content))
 end
 
 local limits = capabilities(actor)
@@ -59,6 +68,7 @@ if is_new then
   begin(t, actor, '')
   store_task(t, 'worker', actor, 'since', string.format('%d', now_ms), 'former', former)
   set_work(actor, 'task', t.n)
+  notify_planner(t)
   position = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
 end
 

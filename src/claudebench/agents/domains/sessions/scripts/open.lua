@@ -1,7 +1,7 @@
 -- open: returns the instance of an agent session or of a subagent, and registers it under a new name if it has none.
 --
 -- flags  allow-oom
--- uses  numbers sweep event refuse clock expiry agent_sessions todo_lists todo_tasks
+-- uses  numbers sweep event refuse clock expiry todo_lists todo_tasks
 -- KEYS  sessions subagents agents session recent inst alive held memory
 -- ARGV  given_ms actor meta id former parent agent doc details process started_by roles timeout_ms is_late
 -- ARGV  is_person number
@@ -33,24 +33,14 @@ local function delete_old_sessions()
   end
 end
 
--- Gives a resumed session the tasks of its open todos back, and sends it a message about those that others have taken.
+-- Gives a resumed session the tasks back that its end has released or cancelled.
 local function resume_todos(i)
-  local NAMED_MAX = 20
-  local CONTENT_BYTES = 200
   local todos = load_todos(i)
-  local taken = {}
   for _, todo in ipairs(todos) do
-    local t = todo.status ~= 'completed' and load_task(todo.task)
+    local t = todo.ending ~= '' and load_task(todo.task)
     if t then take_todo_task(t, i, todo) end
-    if t and is_taken(t, i) and not blocks(t.status) and #taken < NAMED_MAX then
-      local name = #todo.content <= CONTENT_BYTES and todo.content or 't-' .. t.n
-      taken[#taken + 1] = name .. ' (' .. string.gsub(t.status, '_', ' ') .. ', ' .. t.owner .. ')'
-    end
   end
-  store_todos(i, todos, true)
-  if not taken[1] then return end
-  local message = 'Other agents took these todos of yours while you were away. Do not do them again: '
-  send_message(i, '', nil, cjson.encode(message .. table.concat(taken, '; ')))
+  if todos[1] then store_todos(i, todos, true) end
 end
 
 local INSTANCES_MAX = 10000

@@ -3,12 +3,14 @@
 --
 -- uses  presence event refuse agent_sessions todo_lists todo_tasks new_task
 -- KEYS  todolists inst task
--- ARGV  given_ms actor meta subject items is_change payload queue_max aging
+-- ARGV  given_ms actor meta subject items is_change payload role queue_max aging
 -- `items` is a list of `TodoItem` (todos.py, MessagePack). Without an actor, only the event is appended.
--- Returns {position, the number of the newest task that it created or 0}.
+-- `role` is the role that new tasks require, or '' for that of the checkout in which the session has started.
+-- Returns {position, the number of the newest task that it created or 0, why it could not create tasks or ''}.
 local TODOS_MAX = 1000
 local LISTS_MAX = 1000
 local PLAN_BYTES = 200
+local NO_CHECKOUT = 'checkout.unknown'
 
 -- Returns the new list, and the todos that have left it. Each todo has its `item` and its `previous` form, if any.
 local function apply_items(previous_todos, keeps_others)
@@ -18,7 +20,7 @@ local function apply_items(previous_todos, keeps_others)
   local function add(id)
     local old = previous_by_id[id] or {content = '', status = 'pending', active_form = '', task = 0}
     by_id[id] = {id = id, content = old.content, status = old.status, task = old.task, previous = previous_by_id[id],
-      active_form = keeps_others and old.active_form or '', is_suspended = old.is_suspended or false}
+      active_form = keeps_others and old.active_form or '', ending = old.ending or ''}
     order[#order + 1] = id
   end
   for _, todo in ipairs(previous_todos) do
@@ -77,15 +79,31 @@ local function edit_task(t, todo)
   end
 end
 
--- Makes a task follow its todo, unless another instance has taken it. Only a change of the todo counts, so that a list
--- that is sent again does not undo what the user did to the task.
+-- Makes a task follow its todo. Only a change of the todo counts, so that a list that is sent again does not undo what
+-- the user did to the task.
 local function follow(t, i, todo, is_registered)
-  if t.owner == i and not todo.is_suspended then
-    if todo.item then edit_task(t, todo) end
-    if todo.status ~= todo.previous.status then set_todo_status(t, i, todo.status) end
-  elseif is_registered or todo.status == 'completed' then -- the last hook of an agent can arrive after its end
+  local has_new_status = todo.status ~= todo.previous.status
+  if not is_registered then -- the last hook of an agent can arrive after its end
+    if has_new_status and todo.status == 'completed' then take_todo_task(t, i, todo) end
+  elseif t.owner == i and todo.ending ~= 'cancelled' then
+    if todo.item and (is_change == '1' or todo.content ~= todo.previous.content) then edit_task(t, todo) end
+    if has_new_status then set_todo_status(t, i, todo.status) end
+  elseif has_new_status or todo.ending ~= '' then
     take_todo_task(t, i, todo)
   end
+end
+
+-- Returns whether a todo needs a new task: it has none, or a new plan uses the id of a todo whose task has ended.
+local function needs_task(todo)
+  if todo.task == 0 then return true end
+  local t = load_task(todo.task)
+  return todo.content ~= todo.previous.content and todo.status ~= 'completed' and (not t or finished(t))
+end
+
+-- Makes a task require a role. Its `doc` is a JSON object without `requires`, and its `sig` has at most a member.
+local function require_role(new, required)
+  new.doc = string.sub(new.doc, 1, -2) .. ',"requires":["' .. required .. '"]}'
+  new.sig = new.sig == '' and required or required .. ',' .. new.sig
 end
 
 local function cancel_task(t)
@@ -98,7 +116,7 @@ local function emit_list()
   return emit(is_change == '1' and 'hook.todos_changed' or 'hook.todos_written', subject, payload)
 end
 
-if actor == '' then return {emit_list(), 0} end
+if actor == '' then return {emit_list(), 0, ''} end
 -- Claude Code, whose tools change single todos, has one list for a session and its subagents.
 local owner = is_change == '1' and session_of(actor) or actor
 local previous_todos = load_todos(owner)
@@ -110,31 +128,36 @@ local limits = capabilities(owner)
 local is_registered = limits ~= nil and not limits.offline
 local to_create = {}
 for _, todo in ipairs(todos) do
-  todo.new = is_registered and todo.task == 0 and todo.item and todo.item.task
-  if todo.new then to_create[#to_create + 1] = todo.new end
+  todo.new = is_registered and todo.item and todo.item.task and needs_task(todo) and todo.item.task
+  if todo.new then
+    require_role(todo.new, role ~= '' and role or string.match(limits.roles, ',(checkout%.[^,]+)') or NO_CHECKOUT)
+    to_create[#to_create + 1] = todo.new
+  end
 end
+-- A full queue must not lose the completions in the same list, or their work would be repeated after a crash.
 local refusal = to_create[1] and refuse_tasks(to_create, queue_max)
-if refusal then return refusal end
+local problem = refusal and refusal[2] or ''
 
 local newest = 0
 local has_tasks = false
 for _, todo in ipairs(removed) do
   local t = load_task(todo.task)
-  if t and not finished(t) and (t.owner == owner or is_ready(t)) then cancel_task(t) end
+  if t and not finished(t) and not was_taken_by_other(t, owner) then cancel_task(t) end
 end
 for _, todo in ipairs(todos) do
   local t = load_task(todo.task)
-  if t then follow(t, owner, todo, is_registered) end
-  if todo.new then
+  if t and not todo.new then follow(t, owner, todo, is_registered) end
+  if todo.new and not refusal then
     newest = select(2, new_task(todo.new, aging))
     todo.task = newest
+    todo.ending = ''
     take_todo_task(load_task(newest), owner, todo)
   end
   has_tasks = has_tasks or todo.task > 0
 end
 store_todos(owner, todos, has_tasks and is_registered)
-if is_same_list(todos, previous_todos) then return {last_position(), newest} end
+if is_same_list(todos, previous_todos) then return {last_position(), newest, problem} end
 if limits then redis.call('HSET', k_inst(owner), 'plan', summarise(todos)) end
 redis.call('ZADD', k_todolists, now_ms, owner)
 redis.call('ZREMRANGEBYRANK', k_todolists, 0, -LISTS_MAX - 1)
-return {emit_list(), newest}
+return {emit_list(), newest, problem}

@@ -1,7 +1,7 @@
 -- take_over: holds a task for its user, as a question of the kind `taken over`. A repeated call changes nothing.
 --
 -- uses  presence sweep task queue attempts changes change_tasks unlanded_work agent_sessions refuse event
--- KEYS  changedetails
+-- KEYS  changedetails task
 -- ARGV  given_ms actor meta n epoch by
 -- `epoch` can be ''. Returns {position, n, doc, row, result, error, text, metadata}.
 local function refuse_takeover(t, c)
@@ -10,6 +10,9 @@ local function refuse_takeover(t, c)
   end
   if c and is_change_done(c) and not is_in_series(c) then
     return refuse(CONFLICT, 'the change is already merged; edit your own branch, or create a new task')
+  end
+  if redis.call('HEXISTS', k_task(t.n), 'plan') == 1 then
+    return refuse(CONFLICT, "the task is an agent's todo, and has no worktree; continue it in that agent's checkout")
   end
   local has_own_work = c and (c.landed_revision > 0 or c.rejections > 0)
   if t.options.split_epoch and not has_own_work then

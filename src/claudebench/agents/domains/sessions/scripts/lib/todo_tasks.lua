@@ -1,6 +1,6 @@
 -- todo_tasks: keeps the task of a todo in step with the todo.
 -- uses  task queue ownership claiming attempts reopening event task_extension clock
--- KEYS  held
+-- KEYS  held task
 --
 -- The task belongs to the instance that has the list, but is not in its `held`. So a todo uses no capacity, and is not
 -- the shared task that the session works on. agents/ledger/instance_extension.lua releases it.
@@ -36,11 +36,17 @@ local function set_todo_status(t, i, status)
   end
 end
 
--- Gives instance i a todo's task that is new, was released, or was cancelled by the end of i.
+-- Returns whether an instance other than i has a task, or has had it last. Such a task no longer follows the todo,
+-- because i was asked to leave it, and may remove or complete its todo for that reason.
+local function was_taken_by_other(t, i)
+  return is_taken(t, i) or (redis.call('HGET', k_task(t.n), 'worker') or i) ~= i
+end
+
+-- Gives instance i the task of a todo if it is ready, with the todo's status.
 local function take_todo_task(t, i, todo)
-  if todo.is_suspended and t.status == 'cancelled' then reopen(t) end
-  todo.is_suspended = false
-  if not is_ready(t) then return end
+  if todo.ending == 'cancelled' and t.status == 'cancelled' then reopen(t) end
+  todo.ending = ''
+  if was_taken_by_other(t, i) or not is_ready(t) then return end
   assign_todo_task(t, i)
   set_todo_status(t, i, todo.status)
 end
