@@ -79,8 +79,7 @@ end-to-end workload once per pattern, with event delivery, scheduling and resili
 ## Failures
 
 `claudebench bench recovery` makes one process fail at a time while workers run tasks on three servers. Times are
-medians, with the longest time in brackets. Results dated before 2026-12-26 were measured without the worker's watchdog
-process, which now releases a killed worker's tasks within a second.
+medians, with the longest time in brackets.
 
 {recovery}
 
@@ -137,7 +136,7 @@ def _calls_table() -> str:
         latency_ms = " / ".join(f"{found[percentile]:.0f}" for percentile in ("p50Ms", "p95Ms", "p99Ms"))
         claimed = f"{_times(claim.latency_ms)}, {claim.operations_per_s}/s"
         rows.append((PATTERN_NAMES[pattern], name, claimed, f"{latency_ms} ms, {found['rate']:,.0f}/s"))
-    return _table(("Pattern", "Commands", "Assessment: p50 / p95 / p99, rate", "ClaudeBench"), rows)
+    return _table(("Pattern", "Measured", "Assessment: p50 / p95 / p99, rate", "ClaudeBench"), rows)
 
 
 def _resources_table() -> str:

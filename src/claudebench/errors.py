@@ -84,7 +84,7 @@ class LimitReached(ClaudeBenchError):
 
 
 class Unavailable(ClaudeBenchError):
-    """The store is unavailable; retry after `retryAfterMs`"""
+    """The store is unavailable, or a circuit is open; retry after `retryAfterMs`"""
 
     code = -32001
     status = 503

@@ -51,7 +51,7 @@ STEPS = (
     TourStep("C", "TodoWriteHandler", "todos become tasks",
              "agents/domains/sessions/todos.py", steps.write_todos),
     TourStep("C", "EventBus", "a subscriber reacts to an event",
-             "core/delivery/consumer.py", steps.deliver_event),
+             "core/delivery/hybrid.py", steps.deliver_event),
     TourStep("B", "@RateLimited", "two servers share a rate limit",
              "core/resilience/distributed.py", steps.share_rate_limit),
     TourStep("B", "@CircuitBreaker", "two servers share a circuit breaker",
@@ -59,7 +59,7 @@ STEPS = (
     TourStep("B", "QUORUM_VOTE", "a majority decides",
              "core/domains/coordination/scripts/vote.lua", steps.vote),
     TourStep("A -> B -> C", "TaskQueueManager", "the pattern is switched under load",
-             "core/patterns/reconciler.py", steps.switch_under_load),
+             "core/patterns/switchover.py", steps.switch_under_load),
     TourStep("C", "Leader election", "a killed leader is replaced",
              "core/cluster/leadership.py", steps.kill_leader),
 )  # fmt: skip

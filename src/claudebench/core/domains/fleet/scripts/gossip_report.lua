@@ -1,4 +1,5 @@
 -- gossip_report: replaces the report of an observer about the servers and instances that it reaches.
+-- Assessment: GOSSIP_HEALTH_UPDATE
 --
 -- flags  allow-oom
 -- uses  partition refuse
