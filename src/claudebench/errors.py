@@ -131,6 +131,12 @@ class Internal(ClaudeBenchError):
     code = -32603
     status = 500
 
+    @classmethod
+    def logged_as(cls, reference: str) -> Internal:
+        """Return the error for a failure whose details are in the server's log, under `reference`."""
+        message = f"Internal server error; search the server log for {reference}"
+        return cls(message, reference=reference, outcome="unknown")
+
 
 class SettingsError(ClaudeBenchError):
     """A setting is unknown or has an invalid value"""

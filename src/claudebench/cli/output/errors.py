@@ -188,8 +188,6 @@ def _hint_by_type(error: ClaudeBenchError, data: dict[str, Any]) -> str:
             pass  # a member has no other token
         case Unauthorized() if "token" in error.message:  # otherwise, the option would not help
             hint = OPERATOR_HINT if "operator token" in error.message else TOKEN_HINT
-        case Internal() if "reference" in data:
-            hint = f"search the server log for {data['reference']}"
         case _ if "retryAfterMs" in data and "retry after" not in error.message:
             hint = f"try again in {format_wait(data['retryAfterMs'] / 1000)}"
     return hint

@@ -207,4 +207,4 @@ def log_internal_error(name: str, error: BaseException) -> ClaudeBenchError:
     if was_replaced():  # templates and some modules are read on first use
         message = f"ClaudeBench was updated while this server ran; to finish the update, type: {RESTART}"
         return Unavailable(message, reference=reference, outcome="unknown", reason="updated")
-    return Internal(reference=reference, outcome="unknown")
+    return Internal.logged_as(reference)

@@ -489,6 +489,6 @@ def unexpected_reply(text: str) -> Internal:
     """Log an unexpected reply; return the error for the caller, whose `reference` is in the log line."""
     reference = secrets.token_hex(4)
     log.error("unexpected reply of the store: %s (reference %s)", text, reference)
-    error = Internal(reference=reference, outcome="unknown")
+    error = Internal.logged_as(reference)
     error.__cause__ = hiredis.ReplyError(text)
     return error

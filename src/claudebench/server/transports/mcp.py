@@ -109,7 +109,8 @@ def _error_sentences(error: ClaudeBenchError) -> Iterator[str]:
     delay_ms = error.data.get("retryAfterMs")
     if isinstance(delay_ms, int | float) and "retry after" not in error.message:
         yield f"Try again in {delay_ms / 1000:.1f} s."
-    if reference := error.data.get("reference"):
+    reference = str(error.data.get("reference", ""))
+    if reference not in error.message:
         yield f"The server log explains it at {reference}."
     if error.outcome == "unknown":
         yield RESULT_UNKNOWN

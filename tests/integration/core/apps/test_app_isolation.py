@@ -43,7 +43,7 @@ async def fails(client: RawClient, name: str, word: str = "") -> Internal:
         await client.call(f"hostile.{name}", word=word)
     error = found.value
     assert (error.message, set(error.data)) == (
-        "Internal server error; search the server log for `reference`",
+        f"Internal server error; search the server log for {error.data['reference']}",
         {"reference"},
     )
     return error
