@@ -128,8 +128,9 @@ local limits = capabilities(owner)
 local is_registered = limits ~= nil and not limits.offline
 local to_create = {}
 for _, todo in ipairs(todos) do
-  todo.new = is_registered and todo.item and todo.item.task and needs_task(todo) and todo.item.task
-  if todo.new then
+  local new = todo.item and todo.item.task
+  if new and is_registered and needs_task(todo) then
+    todo.new = new
     require_role(todo.new, role ~= '' and role or string.match(limits.roles, ',(checkout%.[^,]+)') or NO_CHECKOUT)
     to_create[#to_create + 1] = todo.new
   end
