@@ -338,7 +338,7 @@ def _command_lines() -> list[CommandLine]:
     for document, text in _texts():
         fenced = [line for block in FENCED.findall(text) for line in block.splitlines()]
         for each in (*_spans(text), *fenced):
-            words = each.replace(".venv/bin/", "").split()
+            words = each.replace(".venv/bin/", "").partition(" # ")[0].split()
             if words[:1] == ["claudebench"] and len(words) > 1:
                 found.append(CommandLine(words[1:], document))
     return found

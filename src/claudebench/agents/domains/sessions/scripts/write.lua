@@ -11,9 +11,10 @@ local TODOS_MAX = 1000
 local LISTS_MAX = 1000
 local PLAN_BYTES = 200
 local NO_CHECKOUT = 'checkout.unknown'
+local keeps_others = is_change == '1'
 
 -- Returns the new list, and the todos that have left it. Each todo has its `item` and its `previous` form, if any.
-local function apply_items(previous_todos, keeps_others)
+local function apply_items(previous_todos)
   local previous_by_id = {}
   local order = {}
   local by_id = {}
@@ -86,7 +87,7 @@ local function follow(t, i, todo, is_registered)
   if not is_registered then -- the last hook of an agent can arrive after its end
     if has_new_status and todo.status == 'completed' then take_todo_task(t, i, todo) end
   elseif t.owner == i and todo.ending ~= 'cancelled' then
-    if todo.item and (is_change == '1' or todo.content ~= todo.previous.content) then edit_task(t, todo) end
+    if todo.item and (keeps_others or todo.content ~= todo.previous.content) then edit_task(t, todo) end
     if has_new_status then set_todo_status(t, i, todo.status) end
   elseif has_new_status or todo.ending ~= '' then
     take_todo_task(t, i, todo)
@@ -113,14 +114,14 @@ local function cancel_task(t)
 end
 
 local function emit_list()
-  return emit(is_change == '1' and 'hook.todos_changed' or 'hook.todos_written', subject, payload)
+  return emit(keeps_others and 'hook.todos_changed' or 'hook.todos_written', subject, payload)
 end
 
 if actor == '' then return {emit_list(), 0, ''} end
 -- Claude Code, whose tools change single todos, has one list for a session and its subagents.
-local owner = is_change == '1' and session_of(actor) or actor
+local owner = keeps_others and session_of(actor) or actor
 local previous_todos = load_todos(owner)
-local todos, removed = apply_items(previous_todos, is_change == '1')
+local todos, removed = apply_items(previous_todos)
 if #todos > TODOS_MAX then
   return refuse(LIMIT, 'the todo list is full; remove todos first', 'reason', 'todos', 'limit', TODOS_MAX)
 end
