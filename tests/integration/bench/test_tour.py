@@ -18,7 +18,9 @@ import pytest
 
 from claudebench.bench.demo import WIDTH, DemoFailed
 from claudebench.bench.tour import run
+from claudebench.bench.tour.fleet import TourFleet
 from claudebench.bench.tour.terminal import open_terminal
+from claudebench.client.client import Client
 from claudebench.testing.client import RawClient
 from claudebench.testing.conditions import eventually
 
@@ -141,3 +143,16 @@ def test_a_failed_check_names_its_step(monkeypatch: pytest.MonkeyPatch) -> None:
         open_terminal(show=lambda _text: None) as terminal,
     ):
         run.run_steps(terminal)
+
+
+def test_the_tour_finds_an_event_behind_many_others() -> None:
+    """A check sees an event even if a whole page of the log before it has no match."""
+    with open_terminal(show=lambda _text: None) as terminal:
+        fleet = TourFleet(terminal)
+        fleet.start_servers()
+        with Client(fleet.servers[0].url, workspace="", token="") as client:
+            for _ in range(3):
+                client.batch([("event.emit", {"type": "x.noise"})] * 1_000)
+        fleet.call("event.emit", type="x.wanted")
+
+        assert len(fleet.list_events("x.wanted")) == 1

@@ -86,11 +86,13 @@ class TourFleet:
     def list_events(self, event_type: str) -> list[dict[str, Any]]:
         """Return all events of a type, oldest first."""
         events: list[dict[str, Any]] = []
-        start: dict[str, str] = {}
-        while page := self.call("event.list", types=[event_type], limit=EVENTS_PER_PAGE, **start)["events"]:
-            events += page
-            start = {"after": page[-1]["id"]}
-        return events
+        after = ""
+        while True:
+            page = self.call("event.list", types=[event_type], limit=EVENTS_PER_PAGE, after=after)
+            events += page["events"]
+            if not page["hasMore"]:  # a page can be empty although more events follow
+                return events
+            after = page["nextAfter"]
 
     def read_done(self) -> list[str]:
         """Return the task's id for each time that the workers' program has run to its end."""
