@@ -56,6 +56,11 @@ async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
         await session.run(f"rm -rf / {CANARY}")
         await session.hook("PreToolUse", tool_name="Write", tool_input={"file_path": "/tmp/shared.txt"})
         await operator.call("agent.halt", reason=CANARY, workspace=OTHER)
+
+        async def is_denial_stored() -> bool:  # a hook does not wait for that
+            return bool((await operator.call("session.list_denied"))["calls"])
+
+        await eventually(is_denial_stored)
         yield server
 
 
