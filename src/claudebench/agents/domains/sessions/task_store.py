@@ -45,7 +45,7 @@ _decode_place = msgspec.json.Decoder(_SessionDirectory).decode
 
 
 class PlanStep(NamedTuple):
-    """A todo of the list that a task was made from. `status` is that of the todo's task."""
+    """One todo in a stopped agent's list, with its task's current status."""
 
     content: str
     status: str

@@ -157,7 +157,7 @@ class TodoStore:
         """Replace the list of the actor, or change single todos. A list that stays the same appends no event.
 
         `todos` has each `Todo` or `TodoChange` as JSON, `subject` is the event's subject. Unless `role` is None, each
-        new todo becomes a task that requires it. The role '' stands for that of the actor's own checkout.
+        new todo becomes a task that requires it. An empty role means the role of the actor's checkout.
         """
         member = member_of(origin.actor)
         ids = [todo["id"] for todo in todos] if is_change else _list_ids(todos)

@@ -5,7 +5,7 @@
 -- KEYS  todolists inst task
 -- ARGV  given_ms actor meta subject items is_change payload role queue_max aging
 -- `items` is a list of `TodoItem` (todos.py, MessagePack). Without an actor, only the event is appended.
--- `role` is the role that new tasks require, or '' for that of the checkout in which the session has started.
+-- New tasks require `role`. If it is '', they require the role of the checkout in which the session started.
 -- Returns {position, the number of the newest task that it created or 0, why it could not create tasks or ''}.
 local TODOS_MAX = 1000
 local LISTS_MAX = 1000
