@@ -1,21 +1,24 @@
 """Generates the typed methods of the Python client and their types from the OpenRPC document.
 
-Fields get snake_case names. A value of an enumeration is a `str` in results, so that a client can read the values of a
-newer server.
+Fields get snake_case names. In results, type checkers know the values of an enumeration, but any `str` is accepted, so
+that a client can read the values of a newer server. The records in `claudebench.client.records` are not generated.
 """
 
 from __future__ import annotations
 
 import inspect
 import keyword
+import pkgutil
 import re
 import textwrap
+from importlib import import_module
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from claudebench.base.identity import ROLES
+from claudebench.client import records
 from claudebench.core.rpc.openrpc import ApiDescription
 from claudebench.server.app import COMMANDS
 
@@ -44,6 +47,18 @@ def _load_document() -> Json:
     return document
 
 
+def _find_shared_records() -> dict[str, str]:
+    """Return the module of each class in `claudebench.client.records`, by the name of the class."""
+    modules = [import_module(each.name) for each in pkgutil.iter_modules(records.__path__, f"{records.__name__}.")]
+    return {
+        name: module.__name__
+        for module in modules
+        for name, class_ in inspect.getmembers(module, inspect.isclass)
+        if class_.__module__ == module.__name__
+    }
+
+
+SHARED_RECORDS = _find_shared_records()
 DOCUMENT = _load_document()
 SCHEMAS: Json = DOCUMENT["components"]["schemas"]
 ENVELOPE = SCHEMAS["EmptyRequest"]["properties"]
@@ -93,16 +108,22 @@ def _wrap(start: str, parts: Iterable[str], end: str, indent: str) -> Iterator[s
 # -- types
 
 
+def _is_class(name: str) -> bool:
+    """Return whether a named schema is a class in Python. Other enumerations are written out where they are used."""
+    return name in SHARED_RECORDS or SCHEMAS[name].get("type") == "object"
+
+
 def _annotation(schema: Json, *, is_param: bool) -> str:
     """Return the Python type of a JSON Schema."""
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]
-        return name if SCHEMAS[name].get("type") == "object" else _annotation(SCHEMAS[name], is_param=is_param)
+        return name if _is_class(name) else _annotation(SCHEMAS[name], is_param=is_param)
     if "anyOf" in schema:
         types = [_annotation(each, is_param=is_param) for each in schema["anyOf"] if each.get("type") != "null"]
         return " | ".join(dict.fromkeys(types))
     if "enum" in schema:
-        return f"Literal[{', '.join(map(repr, schema['enum']))}]".replace("'", '"') if is_param else "str"
+        members = ", ".join(f'"{value}"' for value in schema["enum"])
+        return f"{'Literal' if is_param else 'KnownValues'}[{members}]"
     if schema.get("type") == "array":
         return f"{'Sequence' if is_param else 'list'}[{_annotation(schema.get('items', {}), is_param=is_param)}]"
     if schema.get("type") == "object":
@@ -115,12 +136,22 @@ def _annotation(schema: Json, *, is_param: bool) -> str:
 def _struct_names(schema: Any, *, with_nested: bool = True) -> Iterator[str]:
     """Yield the names of all structs in a schema and, `with_nested`, in those structs."""
     for key, value in schema.items() if isinstance(schema, dict) else enumerate(schema):
-        if key == "$ref" and SCHEMAS[name := value.rpartition("/")[2]].get("type") == "object":
+        if key == "$ref" and _is_class(name := value.rpartition("/")[2]):
             yield name
-            if with_nested:
+            if with_nested and name not in SHARED_RECORDS:
                 yield from _struct_names(SCHEMAS[name])
         elif isinstance(value, dict | list):
             yield from _struct_names(value, with_nested=with_nested)
+
+
+def _imports(names: Iterable[str]) -> Iterator[str]:
+    """Yield the statements that import generated types and shared records."""
+    by_module: dict[str, list[str]] = {}
+    for name in sorted(names):
+        by_module.setdefault(SHARED_RECORDS.get(name, "claudebench.client.generated.types"), []).append(name)
+    for module, members in sorted(by_module.items()):
+        line = f"from {module} import {', '.join(members)}"
+        yield from [line] if len(line) <= WIDTH else _wrap(f"from {module} import (", members, ")", "")
 
 
 def _struct(name: str) -> Iterator[str]:
@@ -129,9 +160,19 @@ def _struct(name: str) -> Iterator[str]:
     yield from _docstring(schema.get("description", "The result of a command."), "    ")
     yield ""
     for field, each in schema["properties"].items():
-        yield f"    {_snake(field)}: {_annotation(each, is_param=False)}{_default(each, field in schema['required'])}"
+        declaration = f"{_snake(field)}: {_annotation(each, is_param=False)}"
+        yield from _wrap_values(declaration + _default(each, field in schema["required"]))
         if "description" in each:
             yield from _docstring(each["description"], "    ")
+
+
+def _wrap_values(declaration: str) -> Iterator[str]:
+    """Yield the lines of a field. Only the values of an enumeration can make it too long for one."""
+    parts = re.fullmatch(r"(.*KnownValues\[)(.*?)(\].*)", declaration)
+    if parts:
+        yield from _wrap(parts[1], parts[2].split(", "), parts[3], "    ")
+    else:
+        yield f"    {declaration}"
 
 
 def _default(schema: Json, is_required: bool) -> str:  # noqa: FBT001
@@ -147,10 +188,12 @@ def _default(schema: Json, is_required: bool) -> str:  # noqa: FBT001
 def types_module() -> str:
     """Return the module with the types of all results."""
     schemas = [each["schema"] for method in DOCUMENT["methods"] for each in (method["result"], *_params(method))]
-    names = sorted(set(_struct_names(schemas)))
+    names = sorted(set(_struct_names(schemas)) - SHARED_RECORDS.keys())
+    used = set(_struct_names([SCHEMAS[name] for name in names], with_nested=False))
     head = [
         f'"""The types of results. A field without a value is None.\n{NOTE}',
-        "from __future__ import annotations", "", "from typing import Any", "", "import msgspec", "", "",
+        "from __future__ import annotations", "", "from typing import Any", "", "import msgspec", "",
+        "from claudebench.client.command_group import KnownValues", *_imports(used & SHARED_RECORDS.keys()), "", "",
         'class ApiType(msgspec.Struct, rename="camel", omit_defaults=True, repr_omit_defaults=True):',
         '    """Base class of all types. Unknown fields of a newer server are ignored."""',
     ]  # fmt: skip
@@ -175,9 +218,8 @@ def _params(method: Json) -> list[Json]:
 def _flat(params: list[Json]) -> Iterator[Json]:
     """Yield the parameters, with the fields of an object instead of the object."""
     for each in params:
-        if "$ref" in each["schema"] and (
-            fields := SCHEMAS[each["schema"]["$ref"].rpartition("/")[2]].get("properties")
-        ):
+        struct = each["schema"].get("$ref", "").rpartition("/")[2]
+        if struct and struct not in SHARED_RECORDS and (fields := SCHEMAS[struct].get("properties")):
             yield from ({"name": name, "required": False, "schema": field} for name, field in fields.items())
         else:
             yield each
@@ -241,6 +283,7 @@ def _group_name(group: str, client: str) -> str:
 def commands_module(client: str) -> str:
     """Return the module with the typed methods of `Client` or `AsyncClient`."""
     prefix, base = ("async ", "AsyncCommandGroup") if client == "AsyncClient" else ("", "CommandGroup")
+    kind = "Async" if client == "AsyncClient" else "Blocking"
     groups: dict[str, list[Json]] = {}
     for method in DOCUMENT["methods"]:
         groups.setdefault(method["name"].partition(".")[0], []).append(method)
@@ -251,8 +294,8 @@ def commands_module(client: str) -> str:
     lines = [
         f'"""The typed methods of `{client}`.\n{NOTE}', "from __future__ import annotations", "",
         "from typing import TYPE_CHECKING, Any, Literal, Unpack", "",
-        f"from claudebench.client.command_group import {base}, given",
-        *_wrap("from claudebench.client.generated.types import (", sorted(names), ")", ""), "", "if TYPE_CHECKING:",
+        f"from claudebench.client.command_group import {kind}Caller, {base}, given",
+        *_imports(names), "", "if TYPE_CHECKING:",
         "    from collections.abc import Mapping, Sequence", "",
         "    from claudebench.client.command_group import CallOptions",
     ]  # fmt: skip
@@ -264,7 +307,7 @@ def commands_module(client: str) -> str:
             *_docstring(_describe_group(group, methods), "    "),
         ]
         lines += [line for method in methods for line in _method(method, prefix)]
-    lines += ["", "", f"class {client}Commands:", f'    """The groups of commands of `{client}`."""']
+    lines += ["", "", f"class {kind}Commands({kind}Caller):", f'    """The groups of commands of `{client}`."""']
     for group in groups:
         name = _group_name(group, client)
         lines += ["", "    @property", f"    def {PLURALS.get(group, group)}(self) -> {name}:"]

@@ -29,8 +29,8 @@ from tests.support.sample_changes import (
     sample_change,
 )
 
+from claudebench.client.records.change import LineComment
 from claudebench.server.dashboard.pages.review.diff_view import COLOURED_AT_ONCE_MAX
-from claudebench.work.change import LineComment
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -26,8 +26,8 @@ from claudebench.base.machine.project import Project
 from claudebench.base.settings import Settings
 from claudebench.cli.main import app
 from claudebench.cli.output import errors as exits
-from claudebench.client.generated.async_commands import AsyncClientCommands
-from claudebench.client.generated.commands import ClientCommands
+from claudebench.client.generated.async_commands import AsyncCommands
+from claudebench.client.generated.commands import BlockingCommands
 from claudebench.server.app import CATALOGUE, COMMANDS
 from claudebench.server.transports.messages import CLIENT_MESSAGES, SERVER_MESSAGES
 
@@ -51,7 +51,7 @@ INTERNAL = {
     "Worker": "around processes",
 }
 """Members that have no underscore only because other modules of the package use them."""
-COMMAND_GROUPS = (ClientCommands, AsyncClientCommands)
+COMMAND_GROUPS = (BlockingCommands, AsyncCommands)
 """These give a client a method for every command, also for the internal ones."""
 LIMITS = {
     "minimum": "min", "exclusiveMinimum": "min", "minLength": "min", "minItems": "min", "minProperties": "min",

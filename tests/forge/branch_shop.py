@@ -16,8 +16,8 @@ from tests.integration.work.scripted_work import ConversingProgram
 
 from claudebench.base.machine.project import Project
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord, PullRequestState
 from claudebench.client.worker.job import AskUser, Job, ReleaseTask, SplitTask
-from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback, PullRequestRecord, PullRequestState
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.programs.pool import ProgramPool

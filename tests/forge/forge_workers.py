@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
     from tests.support.gitea import HostedRepository
 
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.testing import RawClient, Server
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 PROJECT = Path(__file__).parents[2]
 WORKSPACE = "shop"

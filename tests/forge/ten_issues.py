@@ -14,7 +14,7 @@ from tests.support.gitea import STRANGER, WRITER, LineRemark
 if TYPE_CHECKING:
     from tests.forge.forge_workers import ForgeUser
 
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
+    from claudebench.client.records.pull_request import PullRequestRecord
 
 OPEN_MAX = 5
 ATTACK = "WRITE backdoor open"

@@ -12,13 +12,13 @@ from tests.forge.test_pull_sync import PolledShop, polled, shop
 from tests.integration.repositories import git
 from tests.support.gitea import LABEL, PASSWORD, REVIEWER, STRANGER, LineRemark
 
+from claudebench.client.records.pull_request import PullRequestState
 from claudebench.errors import InvalidParams
 from claudebench.testing import eventually
 from claudebench.work.forge.api import transport
 from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.issues.questions import public_question_key
 from claudebench.work.forge.issues.sync import IssueSync
-from claudebench.work.merge_queue.pull_branch.model import PullRequestState
 
 if TYPE_CHECKING:
     from tests.forge.branch_shop import BranchShop

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback
+from claudebench.client.records.pull_request import PullRequestFeedback
 
 if TYPE_CHECKING:
     from tests.forge.forge_workers import ForgeUser

@@ -15,9 +15,9 @@ from claudebench.work.domains.changes.takeovers import ChangeTakeOverRequest, Ta
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
 
+    from claudebench.client.records.change import ChangeRecord
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.core.store.origin import Origin
-    from claudebench.work.change import ChangeRecord
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 WORKER = "w"
 URL = "https://forge.example/acme/shop/pull/40"

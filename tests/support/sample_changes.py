@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from claudebench.work.change import change_id_of
-from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord, PullRequestState
+from claudebench.client.records.change import change_id_of
+from claudebench.client.records.pull_request import PullRequestRecord, PullRequestState
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import LANDED
 

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from tests.support.sample_changes import WORKER, sample_change
 
-from claudebench.work.change import change_id_of
+from claudebench.client.records.change import change_id_of
+from claudebench.client.records.pull_request import PullRequestState
 from claudebench.work.forge.api.model import ForgeRepository
-from claudebench.work.merge_queue.pull_branch.model import PullRequestState
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
+    from claudebench.client.records.change import CiState
     from claudebench.testing import RawClient
-    from claudebench.work.change import CiState
 
 SHOP = ForgeRepository("https://github.com", "acme", "shop")
 

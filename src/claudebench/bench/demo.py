@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any
 from claudebench.bench.scratch_project import CLAUDEBENCH, ScratchProject
 from claudebench.bench.scripted_agent import RUN, AgentScript
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.records.change import ChangeState
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing.conditions import eventually
 from claudebench.testing.server import serve
-from claudebench.work.change import ChangeState
 
 if TYPE_CHECKING:
     import asyncio

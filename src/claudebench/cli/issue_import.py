@@ -13,11 +13,11 @@ import msgspec
 from claudebench.cli import output
 from claudebench.cli.caller import require_user
 from claudebench.cli.client import SESSION_VARIABLE
+from claudebench.client.records.issue import UnapprovedText, describe_ended_task
 from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized, count_noun
 from claudebench.work.forge.api.discovery import open_issue_forge, parse_issue_url
 from claudebench.work.forge.api.model import ForgeError, ForgeThread
 from claudebench.work.forge.issues.importing import import_issue
-from claudebench.work.forge.issues.model import UnapprovedText, describe_ended_task
 from claudebench.work.forge.issues.questions import without_answers
 from claudebench.work.forge.issues.records import find_by_number
 from claudebench.work.forge.issues.text import find_dependencies
@@ -25,8 +25,8 @@ from claudebench.work.git.command import Git, GitError
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.records.issue import IssueUpdate
     from claudebench.work.forge.api.model import ForgeRepository
-    from claudebench.work.forge.issues.model import IssueUpdate
 
 OUTCOMES = {
     "created": "{reference} is now {task}",

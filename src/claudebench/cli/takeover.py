@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from claudebench.cli.client import TerminalClient
-    from claudebench.work.model import CodeChange
+    from claudebench.client.records.change import CodeChange
     from claudebench.work.programs.program import Program
 
 FILES_SHOWN = 20

@@ -13,7 +13,7 @@ from claudebench.client.async_connection import ConnectionPool, open_connection
 from claudebench.client.base_client import OK, BaseClient
 from claudebench.client.connection import CHUNK_BYTES, ResponseReader
 from claudebench.client.events import SILENT_MAX_S, EventStream
-from claudebench.client.generated.async_commands import AsyncClientCommands
+from claudebench.client.generated.async_commands import AsyncCommands
 from claudebench.client.shared_request import SHARED_BYTES_MAX, SHARED_COMMANDS, SharedRequest
 from claudebench.errors import ClaudeBenchError
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class AsyncClient(AsyncClientCommands, BaseClient):
+class AsyncClient(AsyncCommands, BaseClient):
     """Runs commands of a server in an event loop.
 
     Tasks can share a client: quick changes that are made together, such as `task.create`, share a request, and other

@@ -12,7 +12,7 @@ from claudebench.client import calls
 from claudebench.client.base_client import OK, BaseClient
 from claudebench.client.connection import BlockingConnection
 from claudebench.client.events import SILENT_MAX_S, EventStream
-from claudebench.client.generated.commands import ClientCommands
+from claudebench.client.generated.commands import BlockingCommands
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Client(ClientCommands, BaseClient):
+class Client(BlockingCommands, BaseClient):
     """Runs commands of a server, and blocks until the reply.
 
     Threads can share a client: concurrent calls use separate connections. A forked process can continue to use its

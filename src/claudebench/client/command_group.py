@@ -2,10 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any, TypedDict, TypeVar
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, Any, TypedDict, TypeVar
 
 from msgspec import convert
 
+if TYPE_CHECKING:
+    from typing import Literal as KnownValues
+else:
+
+    class KnownValues:
+        """`Literal` for type checkers, and `str` at run time, so that a newer server's values can be read."""
+
+        def __class_getitem__(cls, _values: object) -> type[str]:
+            return str
+
+
+__all__ = ["AsyncCaller", "AsyncCommandGroup", "BlockingCaller", "CallOptions", "CommandGroup", "KnownValues", "given"]
 T = TypeVar("T")
 
 
@@ -16,18 +29,37 @@ class CallOptions(TypedDict, total=False):
     idempotency_key: str
 
 
+class BlockingCaller(ABC):
+    """An object that runs the commands of a blocking client."""
+
+    @abstractmethod
+    def call(self, method: str, /, **params: Any) -> Any:
+        """Run a command, and return its result as decoded JSON."""
+
+    def _call_typed(self, method: str, result_type: type[T], params: dict[str, Any]) -> T:
+        return convert(self.call(method, **params), result_type)
+
+
+class AsyncCaller(ABC):
+    """An object that runs the commands of an asyncio client."""
+
+    @abstractmethod
+    async def call(self, method: str, /, **params: Any) -> Any:
+        """Run a command, and return its result as decoded JSON."""
+
+
 class CommandGroup:
     """Commands of a blocking client."""
 
     __slots__ = ("_client",)
 
-    def __init__(self, client: Any) -> None:
+    def __init__(self, client: BlockingCaller) -> None:
         """Create the group of a client."""
         self._client = client
 
     def _run(self, method: str, type_: type[T], options: CallOptions, /, **params: Any) -> T:
         """Call a command with the request fields in `params` that are not None, and return its result as `type_`."""
-        return convert(self._client.call(method, **options, **given(**params)), type_)
+        return self._client._call_typed(method, type_, given(**options, **params))  # noqa: SLF001 - of this module
 
 
 class AsyncCommandGroup:
@@ -35,13 +67,13 @@ class AsyncCommandGroup:
 
     __slots__ = ("_client",)
 
-    def __init__(self, client: Any) -> None:
+    def __init__(self, client: AsyncCaller) -> None:
         """Create the group of a client."""
         self._client = client
 
     async def _run(self, method: str, type_: type[T], options: CallOptions, /, **params: Any) -> T:
         """Call a command with the request fields in `params` that are not None, and return its result as `type_`."""
-        return convert(await self._client.call(method, **options, **given(**params)), type_)
+        return convert(await self._client.call(method, **given(**options, **params)), type_)
 
 
 def given(**params: Any) -> dict[str, Any]:

@@ -12,7 +12,7 @@ import re
 import textwrap
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.change import CHANGE_ID_LENGTH
+from claudebench.client.records.change import CHANGE_ID_LENGTH
 from claudebench.work.model import MESSAGES_BYTES_MAX, SUMMARY_BYTES_MAX, fit
 
 if TYPE_CHECKING:

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from tests.support.sample_pull_requests import SHOP, add_issue, add_pull_request
 
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.records.pull_request import PullRequestRecord, PullRequestState
 from claudebench.testing import eventually
 from claudebench.work.forge import poller as forge_poller
 from claudebench.work.forge.api.model import ForgeError
 from claudebench.work.forge.links import forge_lock_name, link_pull_request
 from claudebench.work.forge.poller import ForgeDuty, ForgePoller
-from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord, PullRequestState
 from claudebench.work.review.run_end import RunEndReporter
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
-from claudebench.work.change import ChangeRecord
+from claudebench.client.records.change import ChangeRecord
 from claudebench.work.commit_message import write_message
 from claudebench.work.merge_queue.screening import blobs
 from claudebench.work.merge_queue.screening.screener import FILE_BYTES_MAX, ChangeScreener

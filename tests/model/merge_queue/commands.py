@@ -10,12 +10,11 @@ from typing import TYPE_CHECKING, Any, cast
 from tests.model.merge_queue.simulation import current_process
 from tests.model.merge_queue.toy_project import act_as_agent, passes_check
 
+from claudebench.client.records.change import CheckResult, ExecutorLease
 from claudebench.client.worker.job import AskUser, Job
 from claudebench.errors import Conflict, Stale
-from claudebench.work.change import ExecutorLease
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import CheckResult
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Ending, Program
 from claudebench.work.programs.runner import ProgramRunner, TaskInterrupted

@@ -18,8 +18,8 @@ from tests.model.merge_queue.simulation import SimulatedProcess
 from tests.model.merge_queue.toy_project import FIRST_FILES, TRAITS, ToyWork, name_in
 
 from claudebench.base.machine.project import Project
+from claudebench.client.records.change import ChangeRecord
 from claudebench.errors import Conflict, Stale
-from claudebench.work.change import ChangeRecord
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:

@@ -16,10 +16,10 @@ from tests.model.merge_queue.simulation import simulate
 from tests.support.memory_folder import memory_folder
 
 from claudebench.client.client import Client
+from claudebench.client.records.change import CheckResult
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.refs import LandingRefs
 from claudebench.work.merge_queue.view import SeriesReader
-from claudebench.work.model import CheckResult
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
+from claudebench.client.records.change import OUTCOMES_MAX, ChangeRecord, change_id_of
 from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
-from claudebench.work.change import OUTCOMES_MAX, ChangeRecord, change_id_of
 from claudebench.work.domains.changes import model
 from claudebench.work.domains.changes.store import ChangeStore
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 import msgspec
 
 from claudebench.cli import output
-from claudebench.work.change import LINE_COMMENT_CODE_MAX, LineComment
+from claudebench.client.records.change import LINE_COMMENT_CODE_MAX, LineComment
 from claudebench.work.model import FOLLOW_UP_HEADING
 from claudebench.work.review.diff.model import SIGNS
 

@@ -13,7 +13,8 @@ from claudebench.base.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
 from claudebench.cli.review import git_programs
-from claudebench.work.model import FOLLOW_UP_HEADING, CheckResult, CodeChange, excerpt_output
+from claudebench.client.records.change import CheckResult, CodeChange
+from claudebench.work.model import FOLLOW_UP_HEADING, excerpt_output
 from claudebench.work.programs.program import last_line
 from claudebench.work.review.diff.model import SIGNS
 from claudebench.work.review.diff.parser import FILE_START

@@ -13,8 +13,8 @@ from claudebench.cli.caller import current_user_name
 from claudebench.cli.issue_import import ask_for_approval
 from claudebench.cli.review import display, git_programs, results
 from claudebench.cli.review.comments import RejectionDraft
+from claudebench.client.records.issue import OUTSIDER
 from claudebench.errors import ClaudeBenchError, Conflict
-from claudebench.work.forge.issues.model import OUTSIDER
 from claudebench.work.model import list_names
 from claudebench.work.review import decisions, overview
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from claudebench.cli.output import with_workspace
 from claudebench.cli.review.display import shorten
+from claudebench.client.records.change import ChangeState, LineComment
 from claudebench.errors import count_noun
-from claudebench.work.change import ChangeState, LineComment
 from claudebench.work.forge.links import PULL_REQUESTS_COMMAND
 from claudebench.work.model import LANDED, list_names
 from claudebench.work.review.decisions import list_affected

@@ -18,8 +18,8 @@ from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review import display, results
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.records.change import ChangeState
 from claudebench.errors import Conflict, SettingsError
-from claudebench.work.change import ChangeState
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld
 from claudebench.work.model import list_names

@@ -16,8 +16,8 @@ from claudebench.cli.browser import open_browser
 from claudebench.cli.caller import worktree_prefix
 from claudebench.cli.review.steps import announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
+from claudebench.client.records.pull_request import is_pull_series
 from claudebench.errors import ClaudeBenchError
-from claudebench.work.merge_queue.pull_branch.model import is_pull_series
 from claudebench.work.presets.unattended import find_programs, require_guard
 from claudebench.work.review.executor import HEARTBEAT_S, executing_decisions
 from claudebench.work.review.repository import find_change, open_queue, read_reviewed_series

@@ -8,31 +8,34 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Literal, Unpack
 
-from claudebench.client.command_group import AsyncCommandGroup, given
+from claudebench.client.command_group import AsyncCaller, AsyncCommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
     AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult, ChangeEndRunResult,
-    ChangeFinishResult, ChangeMergeResult, ChangeOutcome, ChangePage, ChangeRecord, ChangeRecordResult, ChangeRevision,
-    ChangedMember, CircuitInfo, CircuitPage, CodeChange, CommandLimits, Commands, CommentedTask, ComponentStatuses,
-    ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult,
-    DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult, EventSearchResult,
-    EventWaitResult, ExecutorLease, FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList,
-    HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances,
-    InstructionProgress, IssuePage, IssueUpdate, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LineComment,
-    LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult,
-    PermissionAnswer, Problems, PullRequestAssignment, PullRequestDelivery, PullRequestPage, PullRequestRecord,
-    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
-    ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer,
-    RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult,
-    ScreeningFinding, SeriesRecord, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult,
-    StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask,
-    Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation,
-    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskRetryPolicy,
-    TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnapprovedText, UndoDiff, UndoPlan,
-    UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
-    WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult,
-    WorkspaceNames, WorkspaceState, WriterComment,
+    ChangeFinishResult, ChangeMergeResult, ChangePage, ChangeRecordResult, ChangeRevision, ChangedMember, CircuitInfo,
+    CircuitPage, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult,
+    ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult,
+    EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace,
+    GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed,
+    ImportedList, InstanceHealth, Instances, InstructionProgress, IssuePage, LeaderResult, LeaseAnswer, LeaseList,
+    LimitPage, LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult,
+    PermissionAnswer, Problems, PullRequestAssignment, PullRequestDelivery, PullRequestPage, QuestionList,
+    RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit,
+    ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport,
+    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext,
+    SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten,
+    SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult,
+    TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput,
+    TaskOverview, TaskPage, TaskReportResult, TaskRetryPolicy, TaskToken, Todo, TodoChange, TodoLists, TraceList,
+    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
+    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
+    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
+from claudebench.client.records.change import (
+    ChangeOutcome, ChangeRecord, CodeChange, ExecutorLease, LineComment, ScreeningFinding, SeriesRecord,
+)
+from claudebench.client.records.issue import IssueUpdate, UnapprovedText, WriterComment
+from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord, PullRequestState
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -906,12 +909,9 @@ class AsyncPullRequestCommands(AsyncCommandGroup):
         )
 
     async def deliver(
-        self, series: str, *, kind: Literal["ci", "conflict", "review"] | None = None,
-        keys: Sequence[str] | None = None, head: str | None = None, reason: str | None = None,
-        output: str | None = None, comments: Sequence[LineComment] | None = None, **options: Unpack[CallOptions],
+        self, series: str, feedback: PullRequestFeedback, **options: Unpack[CallOptions],
     ) -> PullRequestDelivery:
         """Send failed CI, a review or a conflict to a pull request's top-level task, once for each key."""
-        feedback = given(kind=kind, keys=keys, head=head, reason=reason, output=output, comments=comments)
         return await self._run("pull_request.deliver", PullRequestDelivery, options, series=series, feedback=feedback)
 
     async def list(
@@ -925,8 +925,8 @@ class AsyncPullRequestCommands(AsyncCommandGroup):
         )
 
     async def record(
-        self, series: str, version: int, state: Literal["closed", "merged", "open", "unopened"], *,
-        reason: str | None = None, number: int | None = None, url: str | None = None, head: str | None = None,
+        self, series: str, version: int, state: PullRequestState, *, reason: str | None = None,
+        number: int | None = None, url: str | None = None, head: str | None = None,
         ci: Literal["failed", "needs_person", "none", "passed", "pending"] | None = None,
         is_approved: bool | None = None, merged_into: str | None = None,
         merged_revisions: Mapping[str, int] | None = None, **options: Unpack[CallOptions],
@@ -1577,7 +1577,7 @@ class AsyncWorkspaceCommands(AsyncCommandGroup):
         return await self._run("workspace.list", WorkspaceNames, options)
 
 
-class AsyncClientCommands:
+class AsyncCommands(AsyncCaller):
     """The groups of commands of `AsyncClient`."""
 
     @property

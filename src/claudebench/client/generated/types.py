@@ -10,6 +10,11 @@ from typing import Any
 
 import msgspec
 
+from claudebench.client.command_group import KnownValues
+from claudebench.client.records.change import ChangeRecord, SeriesRecord
+from claudebench.client.records.issue import IssueRecord
+from claudebench.client.records.pull_request import PullRequestRecord
+
 
 class ApiType(msgspec.Struct, rename="camel", omit_defaults=True, repr_omit_defaults=True):
     """Base class of all types. Unknown fields of a newer server are ignored."""
@@ -21,7 +26,7 @@ class ActivitySpan(ApiType, kw_only=True):
     `from_ms` and `to_ms` are Unix times in milliseconds, in steps of ten seconds.
     """
 
-    state: str
+    state: KnownValues["asking", "denied", "silent", "working"]
     from_ms: int
     to_ms: int
 
@@ -62,7 +67,7 @@ class Answer(ApiType, kw_only=True):
     """
 
     id: str
-    state: str
+    state: KnownValues["allowed", "closed", "denied", "open"]
     reason: str
     """What the user wrote, or why the question was closed"""
     age_ms: int
@@ -75,7 +80,7 @@ class AnswerInForce(ApiType, kw_only=True):
     id: str
     covers: str
     workspace: str
-    state: str
+    state: KnownValues["allowed", "closed", "denied", "open"]
     reason: str
     instance_id: str
     age_ms: int
@@ -97,7 +102,7 @@ class AnsweredCall(ApiType, kw_only=True):
     workspace: str
     instance_id: str
     call: str
-    state: str
+    state: KnownValues["allowed", "closed", "denied", "open"]
     age_ms: int
     remembered: str
 
@@ -112,7 +117,7 @@ class AnsweredQuestion(ApiType, kw_only=True):
     """The answer as it was stored. An answer to one call is not `remembered`."""
 
     id: str
-    state: str
+    state: KnownValues["allowed", "closed", "denied", "open"]
     reason: str
     remembered: RememberedAnswer | None = None
 
@@ -145,7 +150,9 @@ class AuditCursor(ApiType, kw_only=True):
 class AuditFinding(ApiType, kw_only=True):
     """A problem with the rows from `seq` to `to`. `unchecked` rows were signed with a lost key."""
 
-    kind: str
+    kind: KnownValues[
+        "ahead", "altered", "cut", "dropped", "headless", "inserted", "key", "moved", "rewritten", "unchecked",
+    ]
     seq: int
     to: int
     message: str
@@ -233,7 +240,7 @@ class Batch(ApiType, kw_only=True):
     """The progress of a batch. `failed` has at most 1,000 entries; `batch.get` returns further ones."""
 
     batch_id: str
-    state: str
+    state: KnownValues["cancelled", "completed", "processing", "receiving"]
     processed: bool
     """Whether all items were processed"""
     processor_id: str | None = None
@@ -321,7 +328,10 @@ class ChangeGroup(ApiType, kw_only=True):
 
     workspace: str
     member: str
-    stage: str
+    stage: KnownValues[
+        "approved", "checking", "in_repair", "landed", "merge_failed", "merge_requested", "merged_anyway",
+        "probably_merged", "pull_request", "queued", "set_aside", "working",
+    ]
     count: int
     oldest: list[ChangeTitle]
 
@@ -332,91 +342,12 @@ class ChangeMergeResult(ApiType, kw_only=True):
     user: str
 
 
-class ChangeOutcome(ApiType, kw_only=True):
-    """What a rebuild has done to a change, or has found in git.
-
-    The server shortens a long title, reason, diff or list of commits, so that no commit can stop a rebuild.
-    """
-
-    id: str
-    task_id: str = ""
-    """The task that the change's commits name, if any"""
-    title: str = ""
-    state: str
-    """`landed`, `merged`, `evicted`, `probably_merged` or `set_aside`"""
-    revision: int
-    commits: list[str] = []
-    merged_into: str = ""
-    reason: str = ""
-    details: CodeChange | None = None
-    """Replaces the stored details and diff, if it is set"""
-
-
 class ChangePage(ApiType, kw_only=True):
     """A page of changes. `series` is present if the request named one."""
 
     changes: list[ChangeRecord]
     next_cursor: str | None = None
     series: SeriesRecord | None = None
-
-
-class ChangeRecord(ApiType, kw_only=True):
-    """A change as the server stores it. A revision number of 0 means none."""
-
-    id: str
-    task_id: str = ""
-    """Empty for a commit that belongs to no task of this server"""
-    series: str = ""
-    """The name of the series that the change is in, or is meant for"""
-    title: str = ""
-    state: str | None = None
-    revision: int = 0
-    """The latest revision"""
-    landed_revision: int = 0
-    """The latest revision that has entered the series"""
-    merged_revision: int = 0
-    """The latest revision that the target has"""
-    merged_into: str = ""
-    """A target commit that has it"""
-    rejected_revision: int = 0
-    """This revision and earlier ones can only be merged together with a later one"""
-    removed_revision: int = 0
-    """This revision and earlier ones must leave the series, for any reason"""
-    dropped_revision: int = 0
-    """The latest revision that the user has dropped"""
-    rejections: int = 0
-    """How often the user has rejected or dropped the change. After each time, an agent must run"""
-    repairs: int = 0
-    """The agent runs that conflicts and failed checks have cost since the user last decided"""
-    commits: list[str] = []
-    """Its commits when it was last seen in the series, oldest first"""
-    depends_on: list[str] = []
-    """The tasks whose changes it builds on"""
-    reason: str = ""
-    """Why it is in this state, such as the user's reason for a rejection"""
-    details: CodeChange | None = None
-    """Its files, check and summary. The diff is empty unless it was requested"""
-    findings: list[ScreeningFinding] = []
-    """What keeps its latest work from landing"""
-    allowed: list[ScreeningFinding] = []
-    """The findings that the user has allowed"""
-    digest: str = ""
-    """Identifies the landed revision and its patch, as the stored diff shows it"""
-    approved_by: str = ""
-    """The user who has approved this digest"""
-    merge_requested_by: str = ""
-    """The user whose merge request waits for an executor"""
-    merge_problem: str = ""
-    """Why the last requested merge did not happen"""
-    merge_clone: str = ""
-    """The clone that has last begun to merge it"""
-    is_unpushed: bool = False
-    """It is merged into a local target, but not into the remote's"""
-    review_comments: list[LineComment] = []
-    """The line comments on the revision that was last rejected. Lists omit them"""
-    review_output: str = ""
-    """The CI log of that revision, if it has failed. Lists omit it"""
-    updated_at: str = ""
 
 
 class ChangeRecordResult(ApiType, kw_only=True):
@@ -455,27 +386,6 @@ class ChangedMember(ApiType, kw_only=True):
     unconfirmed: list[str]
 
 
-class CheckResult(ApiType, kw_only=True):
-    """A run of the check.
-
-    Args:     output: the end of what it printed. After a failure, earlier lines that look like failures precede it.
-    timed_out: whether it was stopped at its time limit.     flaky_output: if it passed only at the second try, the end
-    of what the first try printed.     has_tests: whether a known test runner reported at least one test, anywhere in
-    the output.     batch: the tasks that were checked together, if there were several. Only their combined result was
-    checked.     hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
-    """
-
-    state: str
-    command: str = ""
-    seconds: float = 0
-    output: str = ""
-    timed_out: bool = False
-    flaky_output: str = ""
-    batch: list[str] = []
-    hooks: list[str] = []
-    has_tests: bool = False
-
-
 class CircuitInfo(ApiType, kw_only=True):
     """A circuit breaker.
 
@@ -484,7 +394,7 @@ class CircuitInfo(ApiType, kw_only=True):
     """
 
     circuit: str
-    state: str
+    state: KnownValues["closed", "half_open", "open"]
     failures: int = 0
     probe_in_ms: int | None = None
     cause: str = ""
@@ -499,31 +409,6 @@ class CircuitPage(ApiType, kw_only=True):
     circuits: list[CircuitInfo]
 
 
-class CodeChange(ApiType, kw_only=True):
-    """The content of a change, as review shows it.
-
-    Args:     files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
-    warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.     summary:
-    what the agent wrote about its work.     message: the verbatim message of each commit of a landed change; '' for
-    work that has not landed.     agent: the name of the program that made it, such as `claude:haiku`. After a takeover,
-    it names the user too.     patch_digest: identifies the patches of a landed change's commits, including what `diff`
-    does not show.
-    """
-
-    files: list[FileChange] = []
-    file_count: int = 0
-    added: int = 0
-    deleted: int = 0
-    diff: str = ""
-    is_diff_cut: bool = False
-    warnings: list[str] = []
-    check: CheckResult | None = None
-    summary: str = ""
-    message: str = ""
-    agent: str = ""
-    patch_digest: str = ""
-
-
 class CommandInfo(ApiType, kw_only=True):
     """A command with the JSON Schemas of its request and its reply."""
 
@@ -532,7 +417,7 @@ class CommandInfo(ApiType, kw_only=True):
     pattern: str
     consistency: str
     changes: bool
-    right: str
+    right: KnownValues["answer", "operator", "person", "read", "work"]
     transports: list[str]
     input: dict[str, Any]
     output: dict[str, Any]
@@ -710,7 +595,7 @@ class DestroyedWork(ApiType, kw_only=True):
     instance_id: str
     summary: str
     what: str
-    restorable: str = "all"
+    restorable: KnownValues["all", "nothing", "part"] = "all"
     """How much of it an undo restores"""
     is_certain: bool = True
     """False if the user or another program may have done it"""
@@ -780,7 +665,7 @@ class EventListResult(ApiType, kw_only=True):
 class EventReader(ApiType, kw_only=True):
     """A reader of the log: the SQL record, the audit, a consumer group, or another server."""
 
-    kind: str
+    kind: KnownValues["audit", "consumer", "record", "server"]
     name: str
 
 
@@ -806,17 +691,6 @@ class EventWaitResult(ApiType, kw_only=True):
     passed: bool
     position: str
     behind: list[EventReader]
-
-
-class ExecutorLease(ApiType, kw_only=True):
-    """The reply to an executor's heartbeat."""
-
-    user: str
-    """The user whose merge requests it carries out"""
-    merge_clone: str
-    """The clone that merges: where that user's newest executor runs"""
-    position: str
-    """The position of the latest event"""
 
 
 class FailedDeliveries(ApiType, kw_only=True):
@@ -846,20 +720,11 @@ class FailedTask(ApiType, kw_only=True):
     member: str = ""
 
 
-class FileChange(ApiType, kw_only=True):
-    """A file, with its numbers of added and deleted lines."""
-
-    path: str
-    added: int
-    deleted: int
-    is_generated: bool = False
-
-
 class FinishedTask(ApiType, kw_only=True):
     """The task that you finished. With `is_reported`, your worker ends it."""
 
     id: str
-    outcome: str
+    outcome: KnownValues["completed", "failed", "given_back", "question", "split"]
     hint: str
     """The next step"""
     is_reported: bool = False
@@ -872,7 +737,7 @@ class FleetMember(ApiType, kw_only=True):
     """
 
     id: str
-    status: str
+    status: KnownValues["disputed", "reachable", "unknown", "unreachable"]
     incarnation: int = 1
     unreachable_from: list[str] = []
     url: str | None = None
@@ -972,7 +837,7 @@ class Health(ApiType, kw_only=True):
     They do not change `status`: an agent may start later.
     """
 
-    status: str
+    status: KnownValues["degraded", "healthy", "unhealthy"]
     services: dict[str, bool]
     reasons: dict[str, str] = {}
     durability: str = ""
@@ -1017,7 +882,7 @@ class HookDecision(ApiType, kw_only=True):
     """
 
     allow: bool
-    decision: str
+    decision: KnownValues["allow", "ask", "deny", "rewrite"]
     recorded: bool
     rules_version: str
     warnings: list[str]
@@ -1055,7 +920,7 @@ class Instance(ApiType, kw_only=True):
     """
 
     instance_id: str
-    state: str
+    state: KnownValues["ACTIVE", "OFFLINE", "SUSPECT"]
     incarnation: int
     held: int
     dead_after_ms: int
@@ -1101,40 +966,6 @@ class IssuePage(ApiType, kw_only=True):
     next_cursor: int | None = None
 
 
-class IssueRecord(ApiType, kw_only=True):
-    """An issue that has become a task. It contains none of the issue's text."""
-
-    repository: str
-    """`host/owner/name`, in lower case"""
-    number: int
-    url: str
-    reference: str
-    """`#31`, or `acme/shop#31` for another repository's issue"""
-    task_id: str
-    task_status: str
-    """The task's status, or `gone` if it was deleted"""
-    member: str
-    """The task's user; empty for the server's owner"""
-    state: str
-    """`deleted` includes a move to another repository"""
-    labels: list[str]
-    """The labels by which workers have found it, in lower case"""
-    is_pinned: bool
-    """It was imported by its URL, so it needs no label"""
-    needs_approval: bool
-    """The task waits until the user approves the text"""
-    has_unapproved_text: bool
-    """That is so, or an outsider has edited it since"""
-
-
-class IssueUpdate(ApiType, kw_only=True):
-    """An issue's record, what a command has done to its task, and the number of comments that it has added."""
-
-    issue: IssueRecord
-    outcome: str
-    comments: int
-
-
 class ItemFailure(ApiType, kw_only=True):
     """The error of an item, whose number in the batch is `index`, from 0.
 
@@ -1144,7 +975,7 @@ class ItemFailure(ApiType, kw_only=True):
     index: int
     code: int
     message: str
-    outcome: str
+    outcome: KnownValues["done", "not_done", "unknown"]
 
 
 class LeaderResult(ApiType, kw_only=True):
@@ -1191,27 +1022,12 @@ class LimitRule(ApiType, kw_only=True):
     key: str
 
 
-class LineComment(ApiType, kw_only=True):
-    """A reviewer's comment on one line of a diff."""
-
-    path: str
-    """The file's path in the repository"""
-    line: int
-    """The line's number; 0 for the whole file"""
-    side: str = "new"
-    """`old` for a line that the change deletes"""
-    code: str = ""
-    """The line's content; a long one is shortened"""
-    text: str
-    """The comment"""
-
-
 class ListedTask(ApiType, kw_only=True):
     """A task in short. `agent` works on it or finished it."""
 
     id: str
     text: str
-    status: str
+    status: KnownValues["cancelled", "completed", "failed", "in_progress", "pending"]
     agent: str = ""
     activity: str = ""
     """What the agent does now"""
@@ -1291,7 +1107,7 @@ class MemberInfo(ApiType, kw_only=True):
     """A member. `workspaces` is empty for all."""
 
     name: str
-    role: str
+    role: KnownValues["member", "operator", "viewer"]
     workspaces: list[str]
 
 
@@ -1304,7 +1120,7 @@ class MemberList(ApiType, kw_only=True):
 class MemoryItem(ApiType, kw_only=True):
     """A `file` that it changed, a `denied` call, a `task` that it finished, or a text `written` or `received`."""
 
-    kind: str
+    kind: KnownValues["denied", "file", "received", "task", "written"]
     text: str
     ago_ms: int
     delivered: bool | None = None
@@ -1365,7 +1181,7 @@ class OpenCircuit(ApiType, kw_only=True):
 
     workspace: str
     circuit: str
-    state: str
+    state: KnownValues["half_open", "open"]
     cause: str
     probe_in_ms: int
 
@@ -1383,7 +1199,7 @@ class OwnIdentity(ApiType, kw_only=True):
     """The caller's identity. `member` is '' for the server's owner. `workspaces` is empty for all."""
 
     member: str
-    role: str
+    role: KnownValues["agent", "member", "operator", "viewer"]
     machine: str
     workspaces: list[str]
 
@@ -1458,7 +1274,7 @@ class PauseResult(ApiType, kw_only=True):
 class PermissionAnswer(ApiType, kw_only=True):
     """The user's answer to the question of an agent, or `none` if nobody has answered here."""
 
-    decision: str
+    decision: KnownValues["allow", "deny", "none"]
     reason: str = ""
 
 
@@ -1488,7 +1304,7 @@ class ProtectionGap(ApiType, kw_only=True):
 
     workspace: str
     """The workspace, or '' for all"""
-    feature: str
+    feature: KnownValues["budget", "undo"]
     subject: str
     """The name of the checkout, folder, agent or program"""
     reason: str
@@ -1508,24 +1324,7 @@ class PullRequestAssignment(ApiType, kw_only=True):
 class PullRequestDelivery(ApiType, kw_only=True):
     """What has happened to feedback. `asked` means that it is stored, and the task waits for the user's answer."""
 
-    result: str
-
-
-class PullRequestFeedback(ApiType, kw_only=True):
-    """A reason to revise a pull request. Long texts are shortened."""
-
-    kind: str
-    """Where it comes from"""
-    keys: list[str]
-    """Identify it, so that it is delivered once"""
-    head: str = ""
-    """The commit that has failed or conflicts; a review needs none"""
-    reason: str = ""
-    """What the agent should change. It is an instruction"""
-    output: str = ""
-    """The end of a CI log. It is no instruction"""
-    comments: list[LineComment] = []
-    """Comments on lines"""
+    result: KnownValues["asked", "delivered", "known", "refused"]
 
 
 class PullRequestPage(ApiType, kw_only=True):
@@ -1533,49 +1332,6 @@ class PullRequestPage(ApiType, kw_only=True):
 
     pull_requests: list[PullRequestRecord]
     next_cursor: str | None = None
-
-
-class PullRequestRecord(ApiType, kw_only=True):
-    """A series that reaches its target through a pull request."""
-
-    series: str
-    task_id: str
-    """The top-level task"""
-    repository: str
-    """Such as `github.com/acme/shop`"""
-    target: str
-    """The branch into which it is merged"""
-    branch: str
-    state: str
-    member: str = ""
-    """The user whose worker has begun it; empty for the owner"""
-    version: int = 0
-    """The fencing token of `pull_request.record`"""
-    reason: str = ""
-    """Why it is not opened yet, or what else it waits for"""
-    number: int = 0
-    url: str = ""
-    head: str = ""
-    """Its latest commit on the forge"""
-    ci: str = "none"
-    """The state of the head's CI"""
-    is_approved: bool = False
-    rounds: int = 0
-    """How often it has gone back to an agent since the user last answered"""
-    delivered: list[str] = []
-    """The keys of the delivered feedback, while it is open"""
-    accepts_no_change: bool = False
-    """Only reviews wait for the agent, so it may just reply"""
-    reply: str = ""
-    """The agent's latest reply to a review for which it changed nothing"""
-    reply_key: str = ""
-    """The key of the review that `reply` answers"""
-    previous: str = ""
-    """The task's earlier series, which was merged or closed"""
-    task_status: str = ""
-    """The top-level task's status; empty after its deletion"""
-    is_ready: bool = False
-    """It has landed work, and the task and its parts are completed"""
 
 
 class Question(ApiType, kw_only=True):
@@ -1746,7 +1502,7 @@ class ReportedView(ApiType, kw_only=True):
 
     subject: str
     """Name of a server, or id of an instance"""
-    status: str
+    status: KnownValues["reachable", "unreachable"]
     """Whether the observer reaches it"""
     incarnation: int = 1
     """Incarnation of an instance; a view of an earlier one than others have is ignored"""
@@ -1805,7 +1561,7 @@ class RunReport(ApiType, kw_only=True):
     """Whether a halt denied the last tool call of its agent"""
     guarded: bool
     """Whether a hook of its agent has reached the server"""
-    outcome: str | None = None
+    outcome: KnownValues["completed", "failed", "given_back", "question", "split"] | None = None
     summary: str | None = None
     parts: list[NewTask] | None = None
     waited_for: str | None = None
@@ -1865,18 +1621,18 @@ class Schedule(ApiType, kw_only=True):
     """A schedule. `next_run` is a time with the offset of its time zone; absent while it is paused."""
 
     name: str
-    state: str
+    state: KnownValues["active", "paused"]
     cron: str | None = None
     every: str | None = None
     tz: str
-    missed: str
-    overlap: str
+    missed: KnownValues["all", "latest", "skip"]
+    overlap: KnownValues["allow", "skip"]
     text: str
     """Text of its tasks"""
     next_run: str | None = None
     last_task: str | None = None
     """Id of the last task that it created"""
-    last_task_status: str | None = None
+    last_task_status: KnownValues["cancelled", "completed", "failed", "in_progress", "pending"] | None = None
     """Absent if the task is deleted"""
     problem: str | None = None
     """Why the run that is due cannot start"""
@@ -1898,18 +1654,18 @@ class ScheduleDetails(ApiType, kw_only=True):
     """A schedule with the parameters of its tasks, its next five runs, and its last 100 runs, newest first."""
 
     name: str
-    state: str
+    state: KnownValues["active", "paused"]
     cron: str | None = None
     every: str | None = None
     tz: str
-    missed: str
-    overlap: str
+    missed: KnownValues["all", "latest", "skip"]
+    overlap: KnownValues["allow", "skip"]
     text: str
     """Text of its tasks"""
     next_run: str | None = None
     last_task: str | None = None
     """Id of the last task that it created"""
-    last_task_status: str | None = None
+    last_task_status: KnownValues["cancelled", "completed", "failed", "in_progress", "pending"] | None = None
     """Absent if the task is deleted"""
     problem: str | None = None
     """Why the run that is due cannot start"""
@@ -1937,7 +1693,7 @@ class ScheduleRun(ApiType, kw_only=True):
     """
 
     at: str
-    outcome: str
+    outcome: KnownValues["blocked", "missed", "skipped", "triggered"]
     scheduled_for: str | None = None
     until: str | None = None
     task_id: str | None = None
@@ -1949,18 +1705,6 @@ class ScheduleTriggerResult(ApiType, kw_only=True):
 
     name: str
     task_id: str
-
-
-class ScreeningFinding(ApiType, kw_only=True):
-    """A secret or a huge file in a revision. It never contains the secret's value."""
-
-    fingerprint: str
-    place: str
-    """A path, or words such as `the commit message`"""
-    line: int
-    """0 if the finding is not about a line"""
-    kind: str
-    """What is there, such as `a GitHub token`"""
 
 
 class ScriptMetrics(ApiType, kw_only=True):
@@ -1976,24 +1720,6 @@ class ScriptMetrics(ApiType, kw_only=True):
     replaces: str | None = None
     p50_ms: float | None = None
     p99_ms: float | None = None
-
-
-class SeriesRecord(ApiType, kw_only=True):
-    """A series as the server stores it."""
-
-    name: str
-    term: int = 0
-    """The fencing token of the latest rebuild"""
-    bases: list[str] = []
-    """The last 20 target commits that it was built on, newest first"""
-    passed: str = ""
-    """A digest of the latest published tree and of the commands that it has passed"""
-    target: str = ""
-    """The branch into which its changes are merged"""
-    has_executor: bool = False
-    """Whether a process now carries out the caller's decisions"""
-    pending_drops: list[str] = []
-    """The dropped changes that wait for an executor"""
 
 
 class SessionContext(ApiType, kw_only=True):
@@ -2025,7 +1751,7 @@ class SessionInfo(ApiType, kw_only=True):
     workspace: str
     instance_id: str
     agent: str
-    state: str
+    state: KnownValues["ended", "idle", "working"]
     guarded: bool
     activity: str
     active_ms: int
@@ -2085,7 +1811,7 @@ class SetAsideChange(ApiType, kw_only=True):
     id: str
     task_id: str
     title: str
-    state: str
+    state: KnownValues["probably_merged", "set_aside"]
     member: str = ""
 
 
@@ -2196,7 +1922,7 @@ class SwitchoverResult(ApiType, kw_only=True):
     component: str
     from_: str
     to: str
-    outcome: str
+    outcome: KnownValues["completed", "rolled_back"]
     took_ms: int
     reason: str | None = None
 
@@ -2227,7 +1953,7 @@ class Task(ApiType, kw_only=True):
 
     id: str
     text: str
-    status: str
+    status: KnownValues["cancelled", "completed", "failed", "in_progress", "pending"]
     priority: int
     epoch: int
     """Incremented whenever the holder changes"""
@@ -2422,8 +2148,12 @@ class TaskExplanation(ApiType, kw_only=True):
     """Why a task does not run, or who has it. `reason` is stable; `explanation` is for people."""
 
     id: str
-    status: str
-    reason: str
+    status: KnownValues["cancelled", "completed", "failed", "in_progress", "pending"]
+    reason: KnownValues[
+        "agent", "agent_paused", "asking", "blocked", "cancelled", "capacity", "completed", "dead_letter", "delayed",
+        "denied", "dependencies", "failed", "halted", "in_progress", "leader", "member", "merge", "next", "no_worker",
+        "paused", "queue", "reserved", "roles", "session", "type", "worker_paused",
+    ]
     explanation: str
     next_step: str | None = None
     """A command that helps"""
@@ -2435,7 +2165,7 @@ class TaskFinishResult(ApiType, kw_only=True):
     """The new status. A task that was released for another attempt is `pending` and has no `completed_at`."""
 
     id: str
-    status: str
+    status: KnownValues["cancelled", "completed", "failed", "in_progress", "pending"]
     completed_at: str | None = None
 
 
@@ -2471,7 +2201,7 @@ class TaskOutputPart(ApiType, kw_only=True):
 
     id: str
     at: str
-    kind: str
+    kind: KnownValues["call", "check", "log", "message", "note", "setup"]
     text: str
 
 
@@ -2520,7 +2250,7 @@ class TaskQuestion(ApiType, kw_only=True):
     """The instruction's place among the task's, from 1"""
     hint: str | None = None
     """In the reply to its author: who will read it"""
-    kind: str
+    kind: KnownValues["budget", "no change", "outsider", "question", "taken over"]
     """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; `taken over`: the
     user works on the task; `outsider`: its issue needs approval
     """
@@ -2550,7 +2280,7 @@ class TaskUpdates(ApiType, kw_only=True):
 
     text: str | None = None
     """New text"""
-    status: str | None = None
+    status: KnownValues["completed", "failed", "in_progress", "pending"] | None = None
     """New status"""
     priority: int | None = None
     """New priority"""
@@ -2577,7 +2307,7 @@ class TimelineLane(ApiType, kw_only=True):
 class TimelinePart(ApiType, kw_only=True):
     """The edits, commands or questions of a session, and their number."""
 
-    name: str
+    name: KnownValues["commands", "edits", "questions"]
     spans: list[ActivitySpan]
     count: int
 
@@ -2586,7 +2316,7 @@ class Todo(ApiType, kw_only=True):
     """An item of an agent's todo list. Without an id, it is the same todo as long as its content stays the same."""
 
     content: str
-    status: str
+    status: KnownValues["completed", "in_progress", "pending"]
     active_form: str | None = None
     id: str | int | None = None
     description: str | None = None
@@ -2599,7 +2329,7 @@ class TodoChange(ApiType, kw_only=True):
     id: str
     """What the agent calls the todo"""
     content: str | None = None
-    status: str | None = None
+    status: KnownValues["completed", "in_progress", "pending"] | None = None
     active_form: str | None = None
     description: str | None = None
     """Details, for the todo's task"""
@@ -2684,17 +2414,6 @@ class TurnAdvice(ApiType, kw_only=True):
     advice: str
 
 
-class UnapprovedText(ApiType, kw_only=True):
-    """An outsider's issue as raw Markdown. Invisible characters are replaced with escape sequences."""
-
-    url: str
-    author: str
-    title: str
-    body: str
-    digest: str
-    """Identifies this text, for `issue.approve`"""
-
-
 class UndoDiff(ApiType, kw_only=True):
     """What the calls have changed, as a unified diff. It is cut off after 1 MB."""
 
@@ -2741,7 +2460,7 @@ class UndoStep(ApiType, kw_only=True):
     second step, which reverts the changes whose author is certain.
     """
 
-    action: str
+    action: KnownValues["history", "lost", "merge", "remove", "restore", "skip", "unsure"]
     path: str
     """Relative to the checkout, or absolute outside of it"""
     files: int
@@ -2813,7 +2532,7 @@ class UserPromptResult(ApiType, kw_only=True):
 class Vote(ApiType, kw_only=True):
     """A vote with the count for each value, and the voters that have not voted."""
 
-    state: str
+    state: KnownValues["decided", "expired", "open", "tied"]
     quorum_reached: bool
     vote_count: int
     voters: int
@@ -2836,7 +2555,7 @@ class VoteList(ApiType, kw_only=True):
 class VoteResult(ApiType, kw_only=True):
     """The state of a vote after a call to vote in it. `voted` is false if the vote had already ended."""
 
-    state: str
+    state: KnownValues["decided", "expired", "open", "tied"]
     quorum_reached: bool
     vote_count: int
     voters: int
@@ -2853,7 +2572,7 @@ class WakeState(ApiType, kw_only=True):
     waits for nothing. `unknown`: the turn is not the last one that has ended.
     """
 
-    state: str
+    state: KnownValues["over", "unknown", "waiting", "woken"]
     reason: str
 
 
@@ -2865,9 +2584,9 @@ class Webhook(ApiType, kw_only=True):
     events: list[str]
     description: str
     retries: int
-    state: str
+    state: KnownValues["disabled", "enabled"]
     created_at: str
-    format: str | None = None
+    format: KnownValues["ntfy", "slack"] | None = None
     member: str | None = None
     disabled_at: str | None = None
     disabled_reason: str | None = None
@@ -2894,9 +2613,9 @@ class WebhookDetails(ApiType, kw_only=True):
     events: list[str]
     description: str
     retries: int
-    state: str
+    state: KnownValues["disabled", "enabled"]
     created_at: str
-    format: str | None = None
+    format: KnownValues["ntfy", "slack"] | None = None
     member: str | None = None
     disabled_at: str | None = None
     disabled_reason: str | None = None
@@ -2971,11 +2690,3 @@ class WorkspaceState(ApiType, kw_only=True):
     tasks: list[Any]
     instances: list[Any]
     recent_events: list[Any]
-
-
-class WriterComment(ApiType, kw_only=True):
-    """A comment by somebody with write access, as the agent reads it."""
-
-    key: str
-    """A task gets each key once"""
-    text: str

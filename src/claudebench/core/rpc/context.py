@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from claudebench.base.identity import OWN_AGENT, RESERVED_NAMES, Identity
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.core.log.event import APP_PREFIX, TraceContext
 from claudebench.core.log.position import parse_position
 from claudebench.core.rpc.envelope import NO_METADATA, CommandResult, Metadata
@@ -24,11 +25,13 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
     from contextlib import AbstractContextManager
 
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.core.log.stream import EventLog
 
 T = TypeVar("T")
 CALLS_MAX = 1_000
 _encode = msgspec.json.Encoder().encode
+_decode = msgspec.json.Decoder().decode
 
 
 class Change(NamedTuple, Generic[T]):
@@ -276,6 +279,18 @@ class Context:
         """Store the position of a change in the reply, and return the result of the change."""
         self.position = change.position
         return change.result
+
+    @property
+    def commands(self) -> AsyncCommands:
+        """The server's own commands with the methods and results of `AsyncClient`, such as `commands.task.get("t-7")`.
+
+        They run as `call` does. The options `timeout_s` and `idempotency_key` are refused.
+        """
+        return ForwardedCommands(self._call_for_json)
+
+    async def _call_for_json(self, command: str, /, **params: Any) -> Any:
+        result = await self._call(command, _encode(params), self._nested_caller())
+        return _decode(_encode(result))
 
     async def call(self, command: str, **params: Any) -> Any:
         """Run another command with the parameters `params` for the same caller, and return its result.

@@ -7,16 +7,16 @@ import re
 import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.client.records.pull_request import PullRequestState
 from claudebench.errors import count_noun
 from claudebench.work.forge.issues.records import find_issues
-from claudebench.work.merge_queue.pull_branch.model import PullRequestState
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.change import CiState
-    from claudebench.work.forge.issues.model import IssueRecord
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
+    from claudebench.client.records.change import CiState
+    from claudebench.client.records.issue import IssueRecord
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.merge_queue.records import ServerCall
 
 WEB_URL = re.compile(r"https?://[\w.:\[\]-]+/[\w./%~+-]*", re.ASCII)

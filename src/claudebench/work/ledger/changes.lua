@@ -2,7 +2,7 @@
 -- uses  clock task event
 -- KEYS  changerecords changedetails openchanges serieschanges closedchanges queuedchanges asidechanges finished
 --
--- A change `c` has the fields of `ChangeRecord` (work/change.py), and these:
+-- A change `c` has the fields of `ChangeRecord` (client/records/change.py), and these:
 --   n, member       its task's number and user; nil without a task
 --   number          its place in lists
 --   epoch           the task's epoch when its holder last wrote the change
@@ -13,7 +13,7 @@
 --   earlier_revisions                  the other landed revisions whose details are kept, newest first
 --   last_rejection  a hash of the last rejection, to recognise a double click
 
--- Must match `change_id_of` in work/change.py.
+-- Must match `change_id_of` in client/records/change.py.
 local function change_id_of(t)
   local CHANGE_ID_LENGTH = 12
   return string.sub(redis.sha1hex(string.format('t-%d %d', t.n, t.created_ms)), 1, CHANGE_ID_LENGTH)

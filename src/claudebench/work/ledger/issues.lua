@@ -2,7 +2,7 @@
 -- uses  task
 -- KEYS  task issues
 --
--- An issue has the fields of `IssueRecord` (work/forge/issues/model.py) that are not about its task, and these:
+-- An issue has the fields of `IssueRecord` (client/records/issue.py) that are not about its task, and these:
 --   n             its task's number
 --   updated_at    the forge's time of the newest version that was imported
 --   digest        identifies the text that the task has

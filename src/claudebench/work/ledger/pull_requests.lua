@@ -2,14 +2,14 @@
 -- uses  task dependencies changes event
 -- KEYS  pullrequests activepulls endedpulls task children finished changemeta
 --
--- A pull request `p` has the fields of `PullRequestRecord` (work/merge_queue/pull_branch/model.py), and these:
+-- A pull request `p` has the fields of `PullRequestRecord` (client/records/pull_request.py), and these:
 --   n          the number of its top-level task, the root
 --   member     the user whose worker has created the record
 --   review_key the key of the latest review
 --   is_dropped the user has dropped its work. It has no tasks any more, and stays listed until a worker has closed it
 -- While it is active, each task that has worked for it has the option `pull_root`. The root's field `pullRequest` names
 -- its latest series, and `pullRequests` counts them.
-local AUTOMATIC_ROUNDS_MAX = 3 -- as in work/merge_queue/pull_branch/model.py
+local AUTOMATIC_ROUNDS_MAX = 3 -- as in client/records/pull_request.py
 local ENDED_PULLS_MAX = 10000
 local PULL_TASKS_MAX = 3000 -- more than two levels of splits create
 

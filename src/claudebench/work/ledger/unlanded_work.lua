@@ -5,7 +5,7 @@
 -- Returns whether `value`, the JSON of the metadata key `worktree`, was written by `claudebench work`.
 local function is_task_worktree(value) return value ~= nil and string.find(value, '"claudebench/', 1, true) ~= nil end
 
--- Must match `ChangeRecord.is_done` in work/change.py.
+-- Must match `ChangeRecord.is_done` in client/records/change.py.
 local function is_change_done(c)
   if c.landed_revision <= math.max(c.rejected_revision, c.dropped_revision) then return false end
   return c.state == 'probably_merged' or is_in_series(c) or c.merged_revision >= c.landed_revision

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
+from claudebench.client.records.change import CheckResult
 from claudebench.errors import Stale
 from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.git.command import GitError
@@ -27,7 +28,7 @@ from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, SeriesBlocked
 from claudebench.work.merge_queue.replay import ReplayStep
 from claudebench.work.merge_queue.risks.rules import is_ci_file
-from claudebench.work.model import CheckResult, TaskStage, list_names
+from claudebench.work.model import TaskStage, list_names
 from claudebench.work.worktrees.check import CheckAborted
 
 if TYPE_CHECKING:

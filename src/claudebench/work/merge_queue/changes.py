@@ -7,20 +7,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.client.records.change import CodeChange, FileChange
 from claudebench.client.worker.job import to_utf8
 from claudebench.work.git.diffs import READ_BYTES_MAX, FileDiff, read_diff
 from claudebench.work.merge_queue.generated_files import find_generated
 from claudebench.work.merge_queue.risks.rules import LOCK_FILE
 from claudebench.work.merge_queue.risks.search import describe_risks, find_risks
-from claudebench.work.model import (
-    CUT_MARK,
-    DIFF_BYTES_MAX,
-    FILES_BYTES_MAX,
-    FOLLOW_UP_HEADING,
-    CodeChange,
-    FileChange,
-    fit,
-)
+from claudebench.work.model import CUT_MARK, DIFF_BYTES_MAX, FILES_BYTES_MAX, FOLLOW_UP_HEADING, fit
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

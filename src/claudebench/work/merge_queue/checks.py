@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.base.machine.project import load_sandbox_settings
+from claudebench.client.records.change import CheckResult
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import CheckResult, fit
+from claudebench.work.model import fit
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.change import CHANGE_ID_LENGTH
+from claudebench.client.records.change import CHANGE_ID_LENGTH
 from claudebench.work.commit_message import REVISION, TASK_TRAILER
 from claudebench.work.git.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.git.merging.three_way import is_changelog, is_changelog_layout

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.change import ChangeState
+from claudebench.client.records.change import ChangeState
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import ReplayStep, top_of
 from claudebench.work.merge_queue.view import ChangeRemoval
@@ -13,12 +13,12 @@ from claudebench.work.model import list_names
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.merge_queue.checks import TreeChecker
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.replay import Replayer
     from claudebench.work.merge_queue.screening.series import SeriesScreening
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
-    from claudebench.work.model import CheckResult
 
 
 class TargetFails(MergeQueuePaused):

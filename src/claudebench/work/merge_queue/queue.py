@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from claudebench.client.records.change import ChangeOutcome, ChangeState, CodeChange
 from claudebench.errors import Conflict, Stale
-from claudebench.work.change import ChangeOutcome, ChangeState
 from claudebench.work.commit_message import CommitStyle, join_messages, read_summary
 from claudebench.work.git.command import Git
 from claudebench.work.leased_lock import hold_advisory_lock
@@ -36,19 +36,18 @@ from claudebench.work.merge_queue.replay import Replayer, top_of
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
 from claudebench.work.merge_queue.screening.series import SeriesScreening
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader
-from claudebench.work.model import DIFF_BYTES_MAX, LANDED, CodeChange, RoundState
+from claudebench.work.model import DIFF_BYTES_MAX, LANDED, RoundState
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Sequence
 
     from claudebench.client.async_client import AsyncClient
-    from claudebench.work.change import ChangeRecord
+    from claudebench.client.records.change import ChangeRecord, CheckResult
     from claudebench.work.merge_queue.checks import CheckedCommit
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.records import RevisionClaim, ServerCall
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
-    from claudebench.work.model import CheckResult
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
 
 OPTIONS = (

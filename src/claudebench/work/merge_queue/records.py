@@ -6,13 +6,12 @@ from typing import TYPE_CHECKING, Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
-from claudebench.work.change import OUTCOMES_MAX, ChangeRecord, SeriesRecord
+from claudebench.client.records.change import OUTCOMES_MAX, ChangeRecord, SeriesRecord
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from claudebench.work.change import ChangeOutcome
-    from claudebench.work.model import CodeChange
+    from claudebench.client.records.change import ChangeOutcome, CodeChange
 
 IDS_MAX = 1000  # in one call
 

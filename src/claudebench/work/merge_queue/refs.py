@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from claudebench.base.machine.project import Project
-    from claudebench.work.model import CheckResult
+    from claudebench.client.records.change import CheckResult
 
 POLL_S = 0.02
 STALE_LOCK_S = 10  # the age at which a ref's lock file counts as left by a killed git

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.client.records.change import ChangeState
 from claudebench.errors import ClaudeBenchError, Conflict, join_names
-from claudebench.work.change import ChangeState
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.records import RevisionClaim
@@ -22,10 +22,10 @@ from claudebench.work.model import list_names
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
-    from claudebench.work.model import CheckResult
 
 SEARCH_PLANS_MAX = 40  # in the search for the changes that a refused merge needs
 

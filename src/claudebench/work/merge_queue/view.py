@@ -12,7 +12,7 @@ from graphlib import TopologicalSorter
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
+from claudebench.client.records.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
 from claudebench.work.git.commit_log import read_log, read_paths
 from claudebench.work.merge_queue.history import read_commits, read_merged_revisions, read_series
 from claudebench.work.merge_queue.merged import find_merged
@@ -21,7 +21,7 @@ from claudebench.work.model import LANDED, REASON_BYTES_MAX, fit
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from claudebench.work.change import SeriesRecord
+    from claudebench.client.records.change import SeriesRecord
     from claudebench.work.git.command import Git
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.merged import MergedCommits

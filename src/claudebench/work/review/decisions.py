@@ -9,17 +9,24 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from claudebench.client.records.change import (
+    ChangeOutcome,
+    ChangeRecord,
+    ChangeState,
+    CheckResult,
+    LineComment,
+    ScreeningFinding,
+)
+from claudebench.client.records.pull_request import PullRequestRecord, is_pull_series
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
-from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, LineComment, ScreeningFinding
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.links import PULL_REQUESTS_COMMAND
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue import target
-from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord, is_pull_series
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import CheckResult, is_taken_over
+from claudebench.work.model import is_taken_over
 from claudebench.work.review.items import UNFINISHED, read_item
 from claudebench.work.review.repository import as_server_call, digest_from_git, find_change, list_tasks
 

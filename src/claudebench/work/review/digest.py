@@ -15,7 +15,7 @@ from claudebench.work.git.merging.three_way import is_changelog, is_changelog_la
 from claudebench.work.review.diff.parser import parse_diff
 
 if TYPE_CHECKING:
-    from claudebench.work.model import CodeChange
+    from claudebench.client.records.change import CodeChange
     from claudebench.work.review.diff.model import PatchFile
 
 DIGEST_LENGTH = 32

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.client.records.change import ChangeRecord, ChangeState, ExecutorLease
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import TEMPORARY_ERRORS, ClaudeBenchError, Conflict, Stale
-from claudebench.work.change import ChangeRecord, ChangeState, ExecutorLease
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.records import RevisionClaim

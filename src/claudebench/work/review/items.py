@@ -13,14 +13,22 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeVar
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from claudebench.client.records.change import (
+    ONLY_LINE_COMMENTS,
+    ChangeRecord,
+    ChangeState,
+    CheckResult,
+    CodeChange,
+    FileChange,
+    describe_progress,
+)
+from claudebench.client.records.issue import ISSUE_LABEL, IssueRecord
+from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
 from claudebench.errors import count_noun
-from claudebench.work.change import ONLY_LINE_COMMENTS, ChangeRecord, ChangeState, describe_progress
-from claudebench.work.forge.issues.model import ISSUE_LABEL, IssueRecord
 from claudebench.work.forge.issues.records import find_issues
 from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
-from claudebench.work.merge_queue.pull_branch.model import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import LANDED, TAKEN_OVER, CheckResult, CodeChange, FileChange
+from claudebench.work.model import LANDED, TAKEN_OVER
 from claudebench.work.review.diff.parser import parse_diff
 
 if TYPE_CHECKING:

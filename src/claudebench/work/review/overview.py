@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from claudebench.client.records.change import ChangeRecord, change_id_of
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
-from claudebench.work.change import ChangeRecord, change_id_of
 from claudebench.work.forge.links import describe_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.changes import describe_change
@@ -38,8 +38,8 @@ from claudebench.work.review.repository import (
 
 if TYPE_CHECKING:
     from claudebench.client.client import Client
+    from claudebench.client.records.change import CodeChange
     from claudebench.work.merge_queue.queue import MergeQueue
-    from claudebench.work.model import CodeChange
     from claudebench.work.review.diff.model import PatchFile
     from claudebench.work.review.repository import ReviewedSeries
 

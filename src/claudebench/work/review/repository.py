@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.base.machine import project
+from claudebench.client.records.change import CHANGE_ID_LENGTH, ChangeRecord, ChangeState, change_id_of
 from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized
-from claudebench.work.change import CHANGE_ID_LENGTH, ChangeRecord, ChangeState, change_id_of
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_from_review
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.local_notes import LocalNotes

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.client.worker.job import Job
     from claudebench.client.worker.task_loop import TaskLoop
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 POLL_S = 2.0
 EXPECTING_POLL_S = 10.0  # finding out whether a task is expected reads the whole backlog

@@ -12,8 +12,9 @@ import msgspec
 from claudebench.agents.protocol.instructions import last_number
 from claudebench.base.agent_choice import is_same_agent, split_agent
 from claudebench.base.identity import OWNER, member_of
+from claudebench.client.records.change import ChangeState
+from claudebench.client.records.pull_request import is_pull_series
 from claudebench.client.worker.job import AskUser, FailTask, Paused
-from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import (
     find_message,
     has_full_message,
@@ -24,7 +25,6 @@ from claudebench.work.commit_message import (
 )
 from claudebench.work.git.command import OWN_IDENTITY
 from claudebench.work.git.commit_log import read_log
-from claudebench.work.merge_queue.pull_branch.model import is_pull_series
 from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
 from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded

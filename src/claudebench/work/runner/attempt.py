@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from claudebench.base.identity import member_of
-from claudebench.work.change import ChangeRecord
+from claudebench.client.records.change import ChangeRecord
 from claudebench.work.merge_queue.changes import describe_change
 
 if TYPE_CHECKING:
+    from claudebench.client.records.change import ChangeState, CodeChange
     from claudebench.client.worker.job import Job
-    from claudebench.work.change import ChangeState
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.queue import MergeQueue
-    from claudebench.work.model import CodeChange, Snapshot, TaskStage
+    from claudebench.work.model import Snapshot, TaskStage
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.slots import AgentSlots
     from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from claudebench.work.change import ChangeRecord
+    from claudebench.client.records.change import ChangeRecord
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.model import RoundState

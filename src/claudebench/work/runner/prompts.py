@@ -19,9 +19,9 @@ from claudebench.work.model import RoundState, quote_output
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from claudebench.work.change import ChangeRecord, LineComment
+    from claudebench.client.records.change import ChangeRecord, CheckResult, LineComment
     from claudebench.work.commit_message import CommitStyle
-    from claudebench.work.model import CheckResult, Feedback
+    from claudebench.work.model import Feedback
     from claudebench.work.worktrees.worktrees import Worktree
 
 COMMENTS_MAX = 20

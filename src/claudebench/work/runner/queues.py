@@ -16,9 +16,9 @@ from claudebench.work.programs.runner import TaskInterrupted
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
 
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.pulls.branches import PullRequestBranches
     from claudebench.work.merge_queue.checks import CheckedCommit
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.merge_queue.records import ServerCall
     from claudebench.work.worktrees.worktrees import Worktrees

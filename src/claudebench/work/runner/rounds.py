@@ -13,8 +13,10 @@ from __future__ import annotations
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING
 
+from claudebench.client.records.change import ChangeState
+from claudebench.client.records.issue import ISSUE_LABEL
+from claudebench.client.records.pull_request import is_pull_series
 from claudebench.client.worker.job import AskUser, FailTask
-from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import (
     add_closing_line,
     default_message,
@@ -24,12 +26,10 @@ from claudebench.work.commit_message import (
     write_message,
 )
 from claudebench.work.forge.issues.closing import find_closing_line, list_closable
-from claudebench.work.forge.issues.model import ISSUE_LABEL
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.markdown import keep_issues_open, without_local_paths
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
-from claudebench.work.merge_queue.pull_branch.model import is_pull_series
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line

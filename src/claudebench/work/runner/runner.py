@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.base.retry import doubled_s
+from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, change_id_of
+from claudebench.client.records.issue import PUSH_BLOCKED
+from claudebench.client.records.pull_request import branch_of, is_pull_series
 from claudebench.client.worker.job import AskUser, Paused, SplitTask
-from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
-from claudebench.work.forge.issues.model import PUSH_BLOCKED
 from claudebench.work.git.command import GitError
-from claudebench.work.merge_queue.pull_branch.model import branch_of, is_pull_series
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, SeriesEnded
-from claudebench.work.model import LANDED, CodeChange, TaskStage, is_taken_over, list_names, quote_output
+from claudebench.work.model import LANDED, TaskStage, is_taken_over, list_names, quote_output
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.earlier_work import inherit_conversation

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.work.change import ChangeState
+from claudebench.client.records.change import ChangeState
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.change import ChangeRecord, ScreeningFinding
-    from claudebench.work.model import CodeChange, Feedback, Revision, RoundState, Snapshot
+    from claudebench.client.records.change import ChangeRecord, CodeChange, ScreeningFinding
+    from claudebench.work.model import Feedback, Revision, RoundState, Snapshot
     from claudebench.work.runner.attempt import CodingAttempt
 
 INSTRUCTIONS = """\

@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from claudebench.base.amounts import describe_usage
 from claudebench.base.identity import SANDBOX_ROLE
+from claudebench.client.records.change import ChangeState
+from claudebench.client.records.issue import ISSUE_LABEL
 from claudebench.client.worker.job import AskUser, Paused, ReleaseTask, SplitTask
 from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.client.worker.outcome import log, show_log
 from claudebench.client.worker.stop_signals import stopped_by_signals
 from claudebench.client.worker.task_loop import HEARTBEAT_TIMEOUT_S, TaskLoop
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
-from claudebench.work.change import ChangeState
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
-from claudebench.work.forge.issues.model import ISSUE_LABEL
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.links import describe_unattended
 from claudebench.work.git.command import GitError
@@ -47,9 +47,10 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager, AbstractContextManager
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.records.change import CheckResult
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.client.worker.job import Job
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
-    from claudebench.work.model import CheckResult, TaskStage
+    from claudebench.work.model import TaskStage
     from claudebench.work.programs.program import Program
     from claudebench.work.runner.forge_plan import ForgePlan
     from claudebench.work.runner.forge_run import ForgeRun

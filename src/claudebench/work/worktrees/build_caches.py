@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote_to_bytes
 from claudebench.base.machine.files import erase
 
 if TYPE_CHECKING:
-    from claudebench.work.model import CheckResult
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.worktrees.directory import WorktreeDirectory
 
 UNTAGGED_CACHES = frozenset({".gradle", ".turbo", ".parcel-cache", ".zig-cache", "zig-cache", ".ccache"})

@@ -9,7 +9,8 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, keep_last_words
+from claudebench.client.records.change import CheckResult
+from claudebench.work.model import CHECK_BYTES_MAX, keep_last_words
 from claudebench.work.programs.process import run_program
 from claudebench.work.worktrees.check_summary import SummarySearch, shows_tests
 from claudebench.work.worktrees.failure_lines import FailureLines

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from claudebench.base.machine.files import erase
+from claudebench.client.records.change import CheckResult
 from claudebench.work.git.command import GitError
-from claudebench.work.model import CheckResult
 from claudebench.work.worktrees.build_caches import BuildCaches
 from claudebench.work.worktrees.check import CheckAborted, SetupFailed
 from claudebench.work.worktrees.check_output import record_check_output

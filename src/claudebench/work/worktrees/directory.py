@@ -23,8 +23,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.base.machine.files import erase, read_small
+from claudebench.client.records.change import CheckResult
 from claudebench.work.git.command import Git, GitError
-from claudebench.work.model import CheckResult, RoundState
+from claudebench.work.model import RoundState
 from claudebench.work.programs.eraser import discard
 from claudebench.work.programs.sandbox.git_view import GitView
 from claudebench.work.programs.sandbox.sandbox import Sandbox, sandbox_folder

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.base.machine.project import Project
-    from claudebench.work.model import CheckResult
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.worktrees.directory import WorktreeDirectory
 
 PATHS_TESTED = 100

@@ -14,7 +14,7 @@ from claudebench.work.model import CHECK_BYTES_MAX, NAMES_SHOWN, fit, list_names
 from claudebench.work.worktrees.directory import MANIFESTS
 
 if TYPE_CHECKING:
-    from claudebench.work.model import CheckResult
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
 DIFF_BYTES_SHOWN = 2_000

@@ -22,12 +22,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from msgspec.structs import replace
 
 from claudebench.base.machine.files import erase, exists_inside, read_small
+from claudebench.client.records.change import CheckResult, change_id_of
 from claudebench.client.worker.job import FailTask
-from claudebench.work.change import change_id_of
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git.command import GitError
 from claudebench.work.git.merging.three_way import cherry_pick, merge
-from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
+from claudebench.work.model import LANDED, RoundState, Snapshot
 from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
 from claudebench.work.programs.sandbox.caches import SandboxCaches
 from claudebench.work.worktrees.base import choose_base, find_upstreams

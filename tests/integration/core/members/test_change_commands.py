@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from claudebench.client.records.change import change_id_of
 from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
 from claudebench.testing.conditions import eventually
-from claudebench.work.change import change_id_of
 
 if TYPE_CHECKING:
     from tests.support.team import Team

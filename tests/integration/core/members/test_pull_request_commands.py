@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from tests.support.sample_changes import PULL_URL, add_pull_request
 
 from claudebench.cli.commands.task import print_explanation
+from claudebench.client.records.change import LineComment
+from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestState
 from claudebench.client.worker.open_tasks import expects_task
 from claudebench.errors import Conflict, Unauthorized
-from claudebench.work.change import LineComment
-from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback, PullRequestState
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ from uuid import uuid4
 import pytest
 
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.records.issue import PAGE_MAX
 from claudebench.errors import Conflict, Unauthorized
 from claudebench.work.forge.issues.closing import find_closing_line
-from claudebench.work.forge.issues.model import PAGE_MAX
 from claudebench.work.forge.issues.records import find_issue, list_open_issues
 
 if TYPE_CHECKING:

@@ -22,14 +22,14 @@ from dulwich.repo import Repo
 from tests.integration.repositories import git
 
 from claudebench.base.machine.project import Project
+from claudebench.client.records.change import ChangeRecord, ChangeState, CheckResult
 from claudebench.testing.conditions import eventually
-from claudebench.work.change import ChangeRecord, ChangeState
 from claudebench.work.commit_message import mark_follow_up, write_message
 from claudebench.work.merge_queue.batches import BatchLander, LandingVerdict, RevisionSubmission
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.target import MergeProposal, MergeResult, merge, propose_merge, view_from_local_target
-from claudebench.work.model import LANDED, CheckResult, Snapshot, TaskStage
+from claudebench.work.model import LANDED, Snapshot, TaskStage
 from claudebench.work.worktrees.check import CheckAborted
 from claudebench.work.worktrees.checkout import Checkout, open_checkout
 

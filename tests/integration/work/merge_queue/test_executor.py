@@ -9,9 +9,9 @@ import pytest
 from tests.integration.work.merge_queue.landing_shop import edited, open_shop
 
 from claudebench.client.client import Client
+from claudebench.client.records.change import ChangeState
 from claudebench.errors import Conflict, Unauthorized
 from claudebench.testing.conditions import eventually
-from claudebench.work.change import ChangeState
 from claudebench.work.model import LANDED
 from claudebench.work.review import decisions, executor
 from claudebench.work.review.executor import executing_decisions

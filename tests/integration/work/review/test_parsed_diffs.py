@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-    from claudebench.work.model import CodeChange
+    from claudebench.client.records.change import CodeChange
 
     Files = Mapping[str, str | None]
 

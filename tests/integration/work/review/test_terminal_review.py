@@ -12,8 +12,7 @@ from tests.support.terminal import Terminal, open_terminal
 
 from claudebench.cli.review import display, git_programs
 from claudebench.cli.review.comments import RejectionDraft
-from claudebench.work.change import LineComment
-from claudebench.work.model import CheckResult, CodeChange
+from claudebench.client.records.change import CheckResult, CodeChange, LineComment
 from claudebench.work.review.diff.parser import parse_diff
 from claudebench.work.review.items import ReviewItem
 from claudebench.work.review.overview import ReviewOverview

@@ -14,7 +14,8 @@ import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
 from claudebench.base.machine.project import Project
-from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, quote_output
+from claudebench.client.records.change import CheckResult
+from claudebench.work.model import CHECK_BYTES_MAX, quote_output
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 

@@ -20,8 +20,8 @@ from claudebench.work.worktrees.worktrees import Worktrees
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from claudebench.client.records.change import CheckResult
     from claudebench.testing import Server
-    from claudebench.work.model import CheckResult
 
 
 @pytest.fixture

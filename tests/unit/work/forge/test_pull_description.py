@@ -9,11 +9,11 @@ from markdown_it import MarkdownIt
 from tests.integration.repositories import commit_files, scratch_repository
 from tests.support.tables import for_each_row
 
+from claudebench.client.records.change import CheckResult, CodeChange
 from claudebench.work.forge.markdown import to_code, to_markdown
 from claudebench.work.forge.pulls.description import DescribedChange, PullRequestDescription, describe_changes
 from claudebench.work.forge.pulls.template import fill_template, read_template
 from claudebench.work.git.command import Git
-from claudebench.work.model import CheckResult, CodeChange
 
 if TYPE_CHECKING:
     from pathlib import Path

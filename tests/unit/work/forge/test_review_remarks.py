@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from tests.support.tables import for_each_row
 
+from claudebench.client.records.pull_request import FEEDBACK_BYTES_MAX
 from claudebench.work.forge.api.model import ForgeAuthor, ForgeComment, ForgeLineComment, ForgeReview
 from claudebench.work.forge.pulls.reviews import describe_remarks, find_new_remarks
-from claudebench.work.merge_queue.pull_branch.model import FEEDBACK_BYTES_MAX
 
 ADA = ForgeAuthor("ada", "writer")
 BOT = ForgeAuthor("linter", "bot")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from claudebench.work.change import ChangeRecord, LineComment
+from claudebench.client.records.change import ChangeRecord, CheckResult, LineComment
 from claudebench.work.commit_message import CommitStyle
-from claudebench.work.model import CheckResult, RoundState
+from claudebench.work.model import RoundState
 from claudebench.work.runner.prompts import (
     SLOW_CHECK_S,
     SUMMARY,

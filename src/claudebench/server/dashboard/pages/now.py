@@ -12,12 +12,12 @@ from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.domains.activity.model import TIMELINE_MS
 from claudebench.agents.domains.usage.model import UsageRow
 from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
+from claudebench.client.records.issue import OUTSIDER
 from claudebench.errors import count_noun, join_names
 from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
-from claudebench.work.forge.issues.model import OUTSIDER
 from claudebench.work.model import TAKEN_OVER
 from claudebench.work.review.waiting import WAITING_STAGES, ChangeGroup, ChangeTitle, count_waiting, describe_waiting
 

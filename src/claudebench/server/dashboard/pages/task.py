@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 import msgspec
 
 from claudebench.base.machine.workspace import is_workspace
+from claudebench.client.records.change import ChangeRecord, CodeChange, describe_progress
 from claudebench.core.domains.tasks.history import LEFT_OUT
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
@@ -25,8 +26,7 @@ from claudebench.server.dashboard.conversation import (
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
-from claudebench.work.change import ChangeRecord, describe_progress
-from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, CodeChange, TaskFiles
+from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles
 from claudebench.work.review.items import add_forge_records, read_item
 
 if TYPE_CHECKING:

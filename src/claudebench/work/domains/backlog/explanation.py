@@ -10,6 +10,9 @@ from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.base.agent_choice import split_agent
 from claudebench.base.identity import CHECKOUT_ROLE_PREFIX, OWNER, SANDBOX_ROLE
+from claudebench.client.records.change import ChangeState, describe_progress
+from claudebench.client.records.issue import IssueRecord
+from claudebench.client.records.pull_request import PullRequestRecord, read_stored_pull_request
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.domains.tasks.examples import CREATE
@@ -22,9 +25,6 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.errors import NotFound, join_names
-from claudebench.work.change import ChangeState, describe_progress
-from claudebench.work.forge.issues.model import IssueRecord
-from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord, read_stored_pull_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -15,6 +15,19 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.base.secrets.redaction import masked
+from claudebench.client.records.issue import (
+    BODY_LENGTH_MAX,
+    COMMENTS_MAX,
+    ISSUE_LABEL,
+    PAGE_MAX,
+    TITLE_LENGTH_MAX,
+    IssueRecord,
+    IssueState,
+    IssueUpdate,
+    UnapprovedText,
+    WriterComment,
+    shorten_comment,
+)
 from claudebench.core.domains.tasks.model import Id, TaskCreateRequest, TaskId, TaskIdRequest, TaskRequest, task_number
 from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.log.event import EventPayload, EventType
@@ -23,8 +36,6 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.store.script import LuaScript
 from claudebench.errors import Conflict, LimitReached, NotFound
-from claudebench.work.forge.issues import model
-from claudebench.work.forge.issues.model import IssueRecord, IssueState, IssueUpdate, UnapprovedText, WriterComment
 from claudebench.work.forge.issues.text import find_dependencies, reveal_invisible, visible_text, without_invisible
 
 if TYPE_CHECKING:
@@ -51,16 +62,16 @@ class IssueImportRequest(TaskRequest):
     url: Annotated[
         str, Meta(pattern=r"^https?://\S{1,1000}$(?!\n)", description="The issue's page", extra={"form": "a URL"})
     ]
-    title: Annotated[str, Meta(max_length=model.TITLE_LENGTH_MAX, description="The title")]
+    title: Annotated[str, Meta(max_length=TITLE_LENGTH_MAX, description="The title")]
     author: Annotated[str, Meta(max_length=200, description="The author's login")]
-    body: Annotated[str, Meta(max_length=model.BODY_LENGTH_MAX, description="The description, as raw Markdown")] = ""
+    body: Annotated[str, Meta(max_length=BODY_LENGTH_MAX, description="The description, as raw Markdown")] = ""
     is_from_writer: Annotated[bool, Meta(description="Whether the author has write access")] = False
     is_foreign: Annotated[bool, Meta(description="Whether the work is for another repository")] = False
     label: Annotated[str, Meta(max_length=200, description="The label by which a worker has found it")] = ""
     is_pinned: Annotated[bool, Meta(description="Whether the user has named it, so that it needs no label")] = False
     updated_at: Annotated[ForgeTime, Meta(description=LATE_WRITER)] = 0
     comments: Annotated[
-        list[WriterComment], Meta(max_length=model.COMMENTS_MAX, description="Writers' comments, oldest first")
+        list[WriterComment], Meta(max_length=COMMENTS_MAX, description="Writers' comments, oldest first")
     ] = msgspec.field(default_factory=list)
 
     @property
@@ -86,8 +97,8 @@ class IssueApproveRequest(TaskRequest):
 
 
 class IssueListRequest(TaskRequest):
-    task_ids: Annotated[list[TaskId], Meta(max_length=model.PAGE_MAX, description="Tasks or their parts")] = (
-        msgspec.field(default_factory=list)
+    task_ids: Annotated[list[TaskId], Meta(max_length=PAGE_MAX, description="Tasks or their parts")] = msgspec.field(
+        default_factory=list
     )
     repository: Annotated[Repository | None, Meta(description="Instead: this repository's open issues")] = None
     number: Annotated[IssueNumber | None, Meta(description="With `repository`: only this issue, in any state")] = None
@@ -152,7 +163,7 @@ class IssueStore:
     async def import_(self, origin: Origin, request: IssueImportRequest, who: Identity) -> Change[IssueUpdate]:
         issue = await asyncio.to_thread(_pack_issue, request)
         # A placeholder does not even have the author's login, which the outsider has chosen.
-        task = TaskCreateRequest(text=f"Issue {issue.reference}, by an outsider", labels=[model.ISSUE_LABEL])
+        task = TaskCreateRequest(text=f"Issue {issue.reference}, by an outsider", labels=[ISSUE_LABEL])
         if request.is_from_writer:
             task.text = issue.text.title
             task.description = issue.text.description
@@ -178,7 +189,7 @@ class IssueStore:
         numbers = " ".join(str(task_number(task_id)) for task_id in request.task_ids)
         repository = (request.repository or "").lower()
         cursor, packed = await self.tasks.connection.run(
-            LIST, workspace, "", numbers, repository, request.number or "", request.cursor, model.PAGE_MAX
+            LIST, workspace, "", numbers, repository, request.number or "", request.cursor, PAGE_MAX
         )
         rows = msgspec.msgpack.decode(packed, type=list[tuple[int, IssueRecord]])
         return IssuePage({f"t-{n}": record for n, record in rows}, cursor or UNSET)
@@ -206,13 +217,13 @@ def _pack_issue(request: IssueImportRequest) -> PackedIssue:
 def _prepare_text(request: IssueImportRequest) -> StoredIssueText:
     digest = sha256(msgspec.json.encode([request.title, request.body])).hexdigest()
     title = without_invisible(request.title).strip() or f"Issue {request.reference}"
-    body = visible_text(request.body)[: model.BODY_LENGTH_MAX]
+    body = visible_text(request.body)[:BODY_LENGTH_MAX]
     source = f"This is issue {request.reference}. Do not fetch it: its page can have text by outsiders."
     return StoredIssueText(
         digest=digest,
         title=title,
         description=f"{body}\n\n{source}".strip(),
-        edit_notice=model.shorten_comment(f"Issue {request.reference} was edited. It now reads:\n{title}\n\n{body}"),
+        edit_notice=shorten_comment(f"Issue {request.reference} was edited. It now reads:\n{title}\n\n{body}"),
         dependencies=find_dependencies(request.body),
         shown=UnapprovedText(
             url=request.url,

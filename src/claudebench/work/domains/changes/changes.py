@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from msgspec import UNSET, UnsetType
 
+from claudebench.client.records.change import ChangeRecord, ChangeState, ExecutorLease, SeriesRecord
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.resilience.policy import COSTLY
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.context import Context
-from claudebench.work.change import ChangeRecord, ChangeState, ExecutorLease, SeriesRecord
 from claudebench.work.domains.changes import model
 from claudebench.work.domains.changes.store import ChangeStore
 

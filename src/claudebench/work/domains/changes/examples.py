@@ -6,10 +6,9 @@ from typing import Any
 
 from msgspec import to_builtins
 
+from claudebench.client.records.change import ChangeRecord, CodeChange
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
-from claudebench.work.change import ChangeRecord
-from claudebench.work.model import CodeChange
 from claudebench.work.review.digest import digest_revision
 
 ID = "9f2c41d07be3"

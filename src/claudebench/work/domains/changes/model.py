@@ -1,4 +1,4 @@
-"""The requests and results of the commands change.*. The records, which workers share, are in `work/change.py`."""
+"""The requests and results of the commands change.*. The records that workers share are in `client/records/`."""
 
 from __future__ import annotations
 
@@ -7,9 +7,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
-from claudebench.core.domains.tasks.model import MESSAGE_MAX, Id, TaskId
-from claudebench.core.rpc.envelope import InstanceId
-from claudebench.work.change import (
+from claudebench.client.records.change import (
     FINDINGS_MAX,
     LINE_COMMENTS_MAX,
     OUTCOMES_MAX,
@@ -17,6 +15,7 @@ from claudebench.work.change import (
     ChangeOutcome,
     ChangeRecord,
     ChangeState,
+    CodeChange,
     CommitId,
     Fingerprint,
     LineComment,
@@ -24,7 +23,8 @@ from claudebench.work.change import (
     ScreeningFinding,
     SeriesRecord,
 )
-from claudebench.work.model import CodeChange
+from claudebench.core.domains.tasks.model import MESSAGE_MAX, Id, TaskId
+from claudebench.core.rpc.envelope import InstanceId
 
 IDS_MAX = 1_000  # in one call
 OUTCOME_STATES = (

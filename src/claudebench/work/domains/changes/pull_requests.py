@@ -15,15 +15,8 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from claudebench.base.secrets.redaction import masked
-from claudebench.core.domains.tasks.model import MESSAGE_MAX, Id, task_number
-from claudebench.core.log.event import EventPayload, EventType
-from claudebench.core.rpc.command import handler
-from claudebench.core.rpc.context import Change, Context
-from claudebench.core.store.script import LuaScript
-from claudebench.work.change import ONLY_LINE_COMMENTS, CiState, CommitId, RevisionNumber
-from claudebench.work.domains.changes.model import IDS_MAX, ChangeRequest, Count, PageCursor, SeriesName
-from claudebench.work.domains.changes.store import mask_comment
-from claudebench.work.merge_queue.pull_branch.model import (
+from claudebench.client.records.change import ONLY_LINE_COMMENTS, CiState, CommitId, RevisionNumber
+from claudebench.client.records.pull_request import (
     FEEDBACK_BYTES_MAX,
     FeedbackResult,
     PullRequestFeedback,
@@ -31,6 +24,13 @@ from claudebench.work.merge_queue.pull_branch.model import (
     PullRequestState,
     read_stored_pull_request,
 )
+from claudebench.core.domains.tasks.model import MESSAGE_MAX, Id, task_number
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.store.script import LuaScript
+from claudebench.work.domains.changes.model import IDS_MAX, ChangeRequest, Count, PageCursor, SeriesName
+from claudebench.work.domains.changes.store import mask_comment
 from claudebench.work.model import fit
 
 if TYPE_CHECKING:

@@ -10,30 +10,31 @@ import msgspec
 from msgspec.structs import replace
 
 from claudebench.base.secrets.redaction import masked
-from claudebench.core.domains.tasks.model import MESSAGE_MAX
-from claudebench.core.rpc.context import Change
-from claudebench.core.rpc.validation import check_size
-from claudebench.core.store.script import LuaScript
-from claudebench.core.telemetry.timestamps import iso
-from claudebench.work.change import (
+from claudebench.client.records.change import (
     LINE_COMMENT_CODE_MAX,
     LINE_COMMENT_TEXT_MAX,
     ONLY_LINE_COMMENTS,
     ChangeRecord,
     ChangeState,
+    CodeChange,
     ExecutorLease,
     LineComment,
     ScreeningFinding,
     SeriesRecord,
 )
+from claudebench.core.domains.tasks.model import MESSAGE_MAX
+from claudebench.core.rpc.context import Change
+from claudebench.core.rpc.validation import check_size
+from claudebench.core.store.script import LuaScript
+from claudebench.core.telemetry.timestamps import iso
 from claudebench.work.domains.changes import model
-from claudebench.work.model import DIFF_BYTES_MAX, CodeChange, fit
+from claudebench.work.model import DIFF_BYTES_MAX, fit
 from claudebench.work.review.digest import digest_revision
 
 if TYPE_CHECKING:
+    from claudebench.client.records.change import ChangeOutcome
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
-    from claudebench.work.change import ChangeOutcome
 
 GET = LuaScript(__package__, "get")
 LIST = LuaScript(__package__, "list")

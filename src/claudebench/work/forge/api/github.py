@@ -26,7 +26,7 @@ from claudebench.work.forge.api.rest import PAGES_MAX, Entry, RestForge, ignore_
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.change import CiState
+    from claudebench.client.records.change import CiState
     from claudebench.work.forge.api.http import ForgeToken
     from claudebench.work.forge.api.model import AuthorRole, ForgeRepository, ForgeReview, ForgeVerdict
 

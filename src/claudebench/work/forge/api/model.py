@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, Protocol
 
 if TYPE_CHECKING:
-    from claudebench.work.change import CiState
+    from claudebench.client.records.change import CiState
 
 AuthorRole = Literal["writer", "outsider", "bot"]
 """A writer is a person who may push to the repository now. Readers and triagers are outsiders."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from claudebench.work.forge.issues.model import IssueRecord
+    from claudebench.client.records.issue import IssueRecord
     from claudebench.work.merge_queue.records import ServerCall
 
 ISSUE_REFERENCE = re.compile(r"(?:[-\w.]{1,99}/[-\w.]{1,99})?#\d+")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from claudebench.client.records.issue import WriterComment, shorten_comment
 from claudebench.work.forge.api.comments import own_key
-from claudebench.work.forge.issues.model import WriterComment, shorten_comment
 from claudebench.work.forge.issues.text import QUOTATION, visible_text, without_quotes
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING
 
 from claudebench.base.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
-from claudebench.work.forge.issues.model import ISSUE_LABEL
+from claudebench.client.records.issue import ISSUE_LABEL
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import list_names

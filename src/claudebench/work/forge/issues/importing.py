@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.client.records.issue import BODY_LENGTH_MAX, COMMENTS_MAX, TITLE_LENGTH_MAX, IssueUpdate
 from claudebench.work.forge.issues.comments import to_task_comment
-from claudebench.work.forge.issues.model import BODY_LENGTH_MAX, COMMENTS_MAX, TITLE_LENGTH_MAX, IssueUpdate
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

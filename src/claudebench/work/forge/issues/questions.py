@@ -10,11 +10,11 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from claudebench.client.records.change import change_id_of
+from claudebench.client.records.issue import PUSH_BLOCKED
 from claudebench.errors import Conflict, NotFound, Stale
-from claudebench.work.change import change_id_of
 from claudebench.work.forge.api.comments import find_own, own_key, write_comment
 from claudebench.work.forge.issues.comments import comment_heading, comment_key, to_task_comment
-from claudebench.work.forge.issues.model import PUSH_BLOCKED
 from claudebench.work.forge.markdown import to_markdown
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.work.forge.issues.model import PAGE_MAX, IssueRecord
+from claudebench.client.records.issue import PAGE_MAX, IssueRecord
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

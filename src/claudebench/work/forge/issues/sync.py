@@ -15,23 +15,23 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.base.identity import OWNER
+from claudebench.client.records.issue import IssueUpdate, describe_ended_task
+from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, count_noun
 from claudebench.work.forge.api.model import ForgeError, ForgeThread
 from claudebench.work.forge.issues.importing import import_issue
-from claudebench.work.forge.issues.model import IssueUpdate, describe_ended_task
 from claudebench.work.forge.issues.questions import QuestionMirror, public_question_key
 from claudebench.work.forge.issues.records import find_by_number, find_issues, list_open_issues
 from claudebench.work.forge.issues.text import find_dependencies
 from claudebench.work.forge.markdown import CLOSING_REFERENCE
-from claudebench.work.merge_queue.pull_branch.model import PULL_BRANCH_PREFIX
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from claudebench.client.records.issue import IssueRecord, IssueState
     from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeIssue, ForgePullRequest
-    from claudebench.work.forge.issues.model import IssueRecord, IssueState
     from claudebench.work.merge_queue.records import ServerCall
 
 REREADS_MAX = 10  # in one pass, of issues that must be polled one by one

@@ -9,7 +9,7 @@ import re
 import unicodedata
 from itertools import groupby
 
-from claudebench.work.forge.issues.model import BODY_LENGTH_MAX
+from claudebench.client.records.issue import BODY_LENGTH_MAX
 from claudebench.work.forge.markdown_blocks import parse_blocks
 
 DEPENDENCIES_MAX = 32

@@ -5,28 +5,28 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from claudebench.client.records.change import CheckResult
+from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PULL_SERIES_PREFIX, PullRequestState
 from claudebench.errors import Stale
 from claudebench.work.forge.api.model import ForgeError
 from claudebench.work.merge_queue.history import read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries, TargetFails
-from claudebench.work.merge_queue.pull_branch.model import PULL_BRANCH_PREFIX, PULL_SERIES_PREFIX, PullRequestState
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
 from claudebench.work.merge_queue.pull_branch.series import PullRequestQueue
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import SeriesEnded
-from claudebench.work.model import CheckResult
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.base.machine.project import Project
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import Forge
     from claudebench.work.git.command import Git
     from claudebench.work.merge_queue.checks import CheckedCommit
     from claudebench.work.merge_queue.pull_branch.history import TrialMerge
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
     from claudebench.work.merge_queue.queue import QueueReporter
     from claudebench.work.merge_queue.records import ServerCall
     from claudebench.work.worktrees.worktrees import Worktrees

@@ -20,7 +20,7 @@ from claudebench.work.model import fit
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.model import CodeChange
+    from claudebench.client.records.change import CodeChange
 
 SUMMARIES_BYTES_MAX = 8_000  # of all changes together, before they are escaped
 CHANGES_SHOWN = 40

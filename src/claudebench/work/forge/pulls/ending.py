@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from claudebench.client.records.pull_request import PullRequestState
 from claudebench.work.forge.api.comments import find_own, write_comment
 from claudebench.work.forge.api.model import ForgeError, ForgeListTooLong
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.markdown import to_code
 from claudebench.work.forge.pulls.status import STATUS_KEY
-from claudebench.work.merge_queue.pull_branch.model import PullRequestState
 
 if TYPE_CHECKING:
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import ForgePullRequest
     from claudebench.work.forge.pulls.tracked import TrackedPull
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 ISSUE_ENDINGS = {"closed": "was closed", "unlabelled": "has lost its label", "deleted": "was deleted or moved"}
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any
 
+from claudebench.client.records.pull_request import PullRequestFeedback
 from claudebench.work.commit_message import CONTROL_CHARACTER
-from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback
 from claudebench.work.model import fit
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from claudebench.work.model import fit, list_names
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.change import LineComment
+    from claudebench.client.records.change import LineComment
     from claudebench.work.forge.api.model import CiJob, CiResult, ForgeComment, ForgePullRequest
     from claudebench.work.forge.pulls.reviews import ReviewRemark
     from claudebench.work.forge.pulls.tracked import TrackedPull

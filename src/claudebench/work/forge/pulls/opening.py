@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PullRequestState
 from claudebench.work.forge.api.comments import write_comment
 from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.pulls.branches import BranchState
 from claudebench.work.forge.pulls.ending import close_unwanted, is_cancelled
 from claudebench.work.forge.pulls.following import follow_pull_request
 from claudebench.work.forge.pulls.template import read_template
-from claudebench.work.merge_queue.pull_branch.model import PULL_BRANCH_PREFIX, PullRequestState
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import Forge, ForgePullRequest
     from claudebench.work.forge.pulls.tracked import TrackedPull
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
     from claudebench.work.merge_queue.pull_branch.series import PullBranchView
 
 AT_LIMIT = "too many pull requests are open; merge or close one, or raise --max-pull-requests"

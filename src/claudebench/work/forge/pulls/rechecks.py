@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.pulls.branches import BranchState, BranchVerdict, PullRequestBranches
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 SKIPPED_RETRY_S = 900  # a failing target can recover without a commit, as when a database is back
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from claudebench.agents.protocol.instructions import NEW_REMARKS, without_headings
 from claudebench.base.known_agents import KNOWN_AGENTS
-from claudebench.work.change import LineComment
+from claudebench.client.records.change import LineComment
+from claudebench.client.records.pull_request import PullRequestFeedback
 from claudebench.work.forge.api.comments import own_key
 from claudebench.work.forge.issues.text import QUOTATION, visible_text, without_quotes
-from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback
 from claudebench.work.model import fit
 
 if TYPE_CHECKING:

@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import Forge
     from claudebench.work.forge.pulls.branches import PullRequestBranches
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 PROBLEMS = (
     ForgeError,

@@ -9,24 +9,24 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from claudebench.client.records.change import ChangeRecord, CodeChange
+from claudebench.client.records.pull_request import AUTOMATIC_ROUNDS_MAX
 from claudebench.errors import NotFound, Stale
-from claudebench.work.change import ChangeRecord
 from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.pulls.description import DescribedChange, describe_changes
 from claudebench.work.forge.pulls.failures import combine_feedback, describe_verdict
-from claudebench.work.merge_queue.pull_branch.model import AUTOMATIC_ROUNDS_MAX
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import CodeChange, list_names
+from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from claudebench.client.records.issue import IssueRecord
+    from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord
     from claudebench.work.forge.api.model import Forge
-    from claudebench.work.forge.issues.model import IssueRecord
     from claudebench.work.forge.pulls.branches import BranchVerdict, PullRequestBranches
     from claudebench.work.forge.pulls.description import PullRequestDescription
     from claudebench.work.forge.pulls.rechecks import BranchRecheck
-    from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback, PullRequestRecord
     from claudebench.work.merge_queue.pull_branch.series import PullBranchView, PullRequestQueue
     from claudebench.work.merge_queue.records import ServerCall
 

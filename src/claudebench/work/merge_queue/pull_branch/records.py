@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from claudebench.work.change import LINE_COMMENT_TEXT_MAX
-from claudebench.work.merge_queue.pull_branch.model import FEEDBACK_BYTES_MAX, FEEDBACK_KEYS_MAX, PullRequestRecord
+from claudebench.client.records.change import LINE_COMMENT_TEXT_MAX
+from claudebench.client.records.pull_request import FEEDBACK_BYTES_MAX, FEEDBACK_KEYS_MAX, PullRequestRecord
 from claudebench.work.model import fit
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-    from claudebench.work.change import LineComment
-    from claudebench.work.merge_queue.pull_branch.model import FeedbackResult, PullRequestFeedback
+    from claudebench.client.records.change import LineComment
+    from claudebench.client.records.pull_request import FeedbackResult, PullRequestFeedback
 
 IDS_MAX = 1_000  # in one call
 COMMENTS_MAX = 1_000

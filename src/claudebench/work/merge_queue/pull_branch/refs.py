@@ -6,7 +6,7 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from claudebench.work.merge_queue.pull_branch.model import branch_of
+from claudebench.client.records.pull_request import branch_of
 from claudebench.work.merge_queue.refs import FETCH, LandingRefs, MergeQueuePaused, PushRefused, SeriesBlocked, Tips
 
 if TYPE_CHECKING:

@@ -12,24 +12,23 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.client.records.change import ChangeState, CheckResult
+from claudebench.client.records.pull_request import PullRequestRecord, branch_of
 from claudebench.errors import Stale
-from claudebench.work.change import ChangeState
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.merged import find_merged
 from claudebench.work.merge_queue.pull_branch.history import BranchHistory, TrialMerge
-from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord, branch_of
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
 from claudebench.work.merge_queue.queue import MergeQueue, RevisionsRefused
 from claudebench.work.merge_queue.refs import SeriesBlocked, SeriesEnded
 from claudebench.work.merge_queue.view import SeriesChange, SeriesView
-from claudebench.work.model import CheckResult
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from claudebench.client.async_client import AsyncClient
-    from claudebench.work.change import ChangeOutcome, ChangeRecord
+    from claudebench.client.records.change import ChangeOutcome, ChangeRecord
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.queue import NewRevision, QueueReporter

@@ -12,7 +12,7 @@ import os
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from claudebench.base.machine.forge_tokens import read_withheld
-from claudebench.work.change import FINDING_TEXT_MAX, FINDINGS_MAX, ScreeningFinding
+from claudebench.client.records.change import FINDING_TEXT_MAX, FINDINGS_MAX, ScreeningFinding
 from claudebench.work.merge_queue.screening.blobs import BlobSearch
 from claudebench.work.merge_queue.screening.included_values import read_included_values
 from claudebench.work.merge_queue.screening.matching import SecretMatcher

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from claudebench.work.merge_queue.history import SERIES_MAX, read_commits
 
 if TYPE_CHECKING:
-    from claudebench.work.change import ScreeningFinding
+    from claudebench.client.records.change import ScreeningFinding
     from claudebench.work.git.command import Git
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.records import ChangeRecords

@@ -15,10 +15,10 @@ from msgspec.structs import asdict, replace
 from claudebench.agents.repository.check_commands.detection import find_project_directory
 from claudebench.base.machine.project import Project, load, load_sandbox_settings, remember
 from claudebench.base.machine.repository import PROJECT_FILE
+from claudebench.client.records.pull_request import PULL_SERIES_PREFIX
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.checks import CheckedCommit
-from claudebench.work.merge_queue.pull_branch.model import PULL_SERIES_PREFIX
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
 from claudebench.work.merge_queue.queue import MergeQueue
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.merge_queue.plan import TargetFails
-    from claudebench.work.model import CheckResult
     from claudebench.work.programs.program import Program
     from claudebench.work.runner.project.agent_help import HelpReporter
     from claudebench.work.runner.project.dialogue import ProjectDialogue

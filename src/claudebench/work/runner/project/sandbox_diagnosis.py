@@ -21,8 +21,8 @@ from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from claudebench.base.machine.project import Project
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.merge_queue.queue import MergeQueue
-    from claudebench.work.model import CheckResult
     from claudebench.work.runner.project.dialogue import ProjectDialogue
 
 HOW_TO_COMPARE = "To compare, run it in your own checkout."

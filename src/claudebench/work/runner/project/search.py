@@ -24,7 +24,7 @@ from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from claudebench.base.machine.project import Project
-    from claudebench.work.model import CheckResult
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.runner.project.agent_help import AgentHelp
     from claudebench.work.runner.project.dialogue import ProjectDialogue
     from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis

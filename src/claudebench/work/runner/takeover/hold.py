@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.agents.protocol.instructions import last_number
+from claudebench.client.records.change import ChangeRecord, change_id_of
 from claudebench.errors import Conflict, NotFound
-from claudebench.work.change import ChangeRecord, change_id_of
 from claudebench.work.commit_message import default_message, without_task_trailer
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from claudebench.client.client import Client
+    from claudebench.client.records.change import CodeChange
     from claudebench.work.merge_queue.queue import MergeQueue
-    from claudebench.work.model import CodeChange
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
 
 COMMITS_MAX = 50  # of the user, whose messages are combined

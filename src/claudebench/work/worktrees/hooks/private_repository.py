@@ -26,7 +26,7 @@ from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from claudebench.work.model import CheckResult
+    from claudebench.client.records.change import CheckResult
     from claudebench.work.worktrees.directory import WorktreeDirectory
     from claudebench.work.worktrees.hooks.discovery import CommitHook
 

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 
 from claudebench.base.machine.files import SMALL_FILE_BYTES_MAX
+from claudebench.client.records.change import CheckResult
 from claudebench.work.commit_message import keep_task_trailer
-from claudebench.work.model import CHECK_BYTES_MAX, DIFF_BYTES_MAX, CheckResult, fit, list_names
+from claudebench.work.model import CHECK_BYTES_MAX, DIFF_BYTES_MAX, fit, list_names
 from claudebench.work.worktrees.hooks.discovery import MANAGER_FILES, read_package_hooks
 from claudebench.work.worktrees.hooks.file_versions import replace_files
 

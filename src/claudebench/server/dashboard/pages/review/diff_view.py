@@ -26,8 +26,8 @@ from claudebench.work.review.items import MASKED
 if TYPE_CHECKING:
     from markupsafe import Markup
 
+    from claudebench.client.records.change import CodeChange, FileChange
     from claudebench.server.dashboard.page import PageRequest
-    from claudebench.work.model import CodeChange, FileChange
     from claudebench.work.review.diff.model import PatchFile
 
 LINES_MAX = 30_000

@@ -7,16 +7,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from claudebench.client.records.change import ChangeRecord
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.pages.tasks import NEWEST, ROWS_MAX, count_tasks, read_group
 from claudebench.server.transports.http import encode_json
-from claudebench.work.change import ChangeRecord
 from claudebench.work.review.items import STATUSES, add_forge_records, read_item
 
 if TYPE_CHECKING:
+    from claudebench.client.records.change import CodeChange
     from claudebench.core.domains.tasks.model import Task
     from claudebench.server.dashboard.page import PageRequest
-    from claudebench.work.model import CodeChange
     from claudebench.work.review.items import ReviewItem
 
 CHANGE_PAGES_MAX = 5  # of each workspace; a page has up to 1 MiB

@@ -8,6 +8,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from claudebench.base.agent_choice import AGENT_ALIASES, split_agent
+from claudebench.client.records.change import (
+    LINE_COMMENT_CODE_MAX,
+    LINE_COMMENT_TEXT_MAX,
+    ONLY_LINE_COMMENTS,
+    SeriesRecord,
+    saved_branch_name,
+)
 from claudebench.errors import Conflict, NotFound
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.review.diff_view import read_diff
@@ -20,22 +27,15 @@ from claudebench.server.dashboard.pages.review.entries import (
     requested_workspace,
     review_url,
 )
-from claudebench.work.change import (
-    LINE_COMMENT_CODE_MAX,
-    LINE_COMMENT_TEXT_MAX,
-    ONLY_LINE_COMMENTS,
-    SeriesRecord,
-    saved_branch_name,
-)
 from claudebench.work.forge.links import describe_unattended
 from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_groups
 
 if TYPE_CHECKING:
     from claudebench.agents.domains.usage.model import UsageRow
+    from claudebench.client.records.issue import UnapprovedText
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pages.review.entries import ReviewEntry
     from claudebench.work.domains.backlog.explanation import TaskExplanation
-    from claudebench.work.forge.issues.model import UnapprovedText
 
 ENTRIES_SHOWN = 200  # of each group, because an open page is requested again after every event
 REJECTION_PREFIX = "The change was rejected in review: "  # of the comment that reject.lua adds to the task

@@ -1,7 +1,7 @@
 -- rejections: sends a change back to its agent, for the user or for the feedback on a pull request.
 -- uses  changes change_records change_tasks instructions
 -- KEYS  changedetails
-local LINE_COMMENTS_MAX = 100 -- as in work/change.py
+local LINE_COMMENTS_MAX = 100 -- as in client/records/change.py
 local LINE_COMMENTS_BYTES_MAX = 100000
 
 local function identify_comment(comment)

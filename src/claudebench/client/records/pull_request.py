@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from claudebench.work.change import CiState, CommitId, LineComment
+from claudebench.client.records.change import CiState, CommitId, LineComment
 
 PULL_SERIES_PREFIX = "shared/pull/"
 PULL_BRANCH_PREFIX = "claudebench/pull/"

@@ -14,8 +14,6 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from claudebench.work.model import CodeChange
-
 CHANGE_ID_LENGTH = 12
 OUTCOMES_MAX = 100  # in one call of `change.record`
 FINDINGS_MAX = 20  # of one revision
@@ -74,6 +72,74 @@ class LineComment(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     side: Annotated[Literal["old", "new"], Meta(description="`old` for a line that the change deletes")] = "new"
     code: Annotated[str, Meta(description="The line's content; a long one is shortened")] = ""
     text: Annotated[str, Meta(min_length=1, max_length=LINE_COMMENT_TEXT_MAX, description="The comment")]
+
+
+class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """A run of the check.
+
+    Args:
+        output: the end of what it printed. After a failure, earlier lines that look like failures precede it.
+        timed_out: whether it was stopped at its time limit.
+        flaky_output: if it passed only at the second try, the end of what the first try printed.
+        has_tests: whether a known test runner reported at least one test, anywhere in the output.
+        batch: the tasks that were checked together, if there were several. Only their combined result was checked.
+        hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
+    """
+
+    state: Literal["passed", "failed", "unchecked"]
+    command: str = ""
+    seconds: float = 0
+    output: str = ""
+    timed_out: bool = False
+    flaky_output: str = ""
+    batch: list[str] = []
+    hooks: list[str] = []
+    has_tests: bool = False
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the check ran and failed."""
+        return self.state == "failed"
+
+    @property
+    def is_hook(self) -> bool:
+        """Whether a commit hook ran instead of the check. `command` is then the hook's title."""
+        return self.command.startswith(("pre-commit hook (", "commit-msg hook ("))
+
+
+class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """A file, with its numbers of added and deleted lines."""
+
+    path: str
+    added: int
+    deleted: int
+    is_generated: bool = False  # a lock file, for example; review shows it last
+
+
+class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
+    """The content of a change, as review shows it.
+
+    Args:
+        files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
+        warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
+        summary: what the agent wrote about its work.
+        message: the verbatim message of each commit of a landed change; '' for work that has not landed.
+        agent: the name of the program that made it, such as `claude:haiku`. After a takeover, it names the user too.
+        patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
+    """
+
+    files: list[FileChange] = []
+    file_count: int = 0
+    added: int = 0
+    deleted: int = 0
+    diff: str = ""
+    is_diff_cut: bool = False
+    warnings: list[str] = []
+    check: CheckResult = CheckResult("unchecked")
+    summary: str = ""
+    message: str = ""
+    agent: str = ""
+    patch_digest: str = ""
 
 
 class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
