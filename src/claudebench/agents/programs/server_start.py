@@ -17,7 +17,6 @@ the agent ends a hook. The module imports little, because the MCP program keeps 
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sys
 from time import sleep, time
@@ -25,6 +24,7 @@ from time import sleep, time
 from claudebench.agents.programs.light_http import INCOMPLETE, SANDBOX_VARIABLE, is_local
 from claudebench.agents.programs.light_json import decode, encode
 from claudebench.base.machine.data_dir import default_data_dir
+from claudebench.base.machine.file_locks import open_locked, try_to_lock, wait_for_lock
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -72,9 +72,7 @@ class ServerStarter:
 
     def lock(self) -> IO[bytes]:
         """Wait for other starts, and exclude them until the returned file is closed."""
-        file = os.fdopen(os.open(f"{self.path}/start.lock", os.O_RDWR | os.O_CREAT, 0o600), "rb")
-        fcntl.flock(file, fcntl.LOCK_EX)
-        return file
+        return open_locked(f"{self.path}/start.lock", permissions=0o600)
 
     def set_state(self, **fields: Any) -> None:
         """Replace `start.state`. `stopped=True` blocks automatic starts, and a call without fields allows them again.
@@ -260,10 +258,11 @@ class ServerStarter:
         """Whether a server holds the directory. With `wait`, return when none does."""
         try:
             with open(f"{self.path}/lock", "rb") as file:
-                fcntl.flock(file, fcntl.LOCK_SH | (0 if wait else fcntl.LOCK_NB))
-        except OSError as error:
-            return isinstance(error, BlockingIOError)
-        return False
+                if wait:
+                    wait_for_lock(file, shared=True)
+                return not try_to_lock(file, shared=True)
+        except OSError:
+            return False
 
     def _boot_id(self) -> str:
         """Return an id that changes whenever the machine restarts, which makes `start.state` expire."""

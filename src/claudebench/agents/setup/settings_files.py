@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import codecs
 import errno
-import fcntl
 import hashlib
 import os
 import stat
@@ -23,6 +22,7 @@ import msgspec
 from claudebench.agents.setup.json_settings import NAME, read_object, section
 from claudebench.agents.setup.tracked_files import find_tracking_repository
 from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.base.machine.file_locks import open_locked
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -182,12 +182,8 @@ class SettingsFiles:
     def locked(self) -> Iterator[None]:
         """Wait until no other process changes settings."""
         self._backup_folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        fd = os.open(self._backup_folder / "lock", os.O_RDWR | os.O_CREAT, OWNER_ONLY)
-        try:
-            fcntl.flock(fd, fcntl.LOCK_EX)
+        with open_locked(self._backup_folder / "lock", permissions=OWNER_ONLY):
             yield
-        finally:
-            os.close(fd)
 
     def add(self, files: Iterable[SettingsFile], *, dry_run: bool = False) -> SettingsOutcome:
         """Add the entries of claudebench. A dry run also returns the changes of read-only files."""

@@ -8,7 +8,6 @@ The *journal* is the SQLite database of saved file versions and changes.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import sqlite3
@@ -23,6 +22,7 @@ from claudebench.agents.undo.gaps import REPORT_EVERY_S
 from claudebench.agents.undo.journal import FILE, Journal
 from claudebench.agents.undo.model import DAMAGED, GAPS_REPORT, GROWTH_SHARE, KEPT_S, LOSS_REPORT
 from claudebench.agents.undo.requests import UndoRequests
+from claudebench.base.machine.file_locks import wait_for_lock
 from claudebench.errors import ClaudeBenchError
 
 TURN_S = 0.005  # how long one job runs before the next gets its turn
@@ -111,7 +111,7 @@ def main() -> None:
     os.umask(0o022)  # for directories that an undo creates; the folder's own mode keeps the snapshots private
     folder.mkdir(mode=0o700, exist_ok=True)
     folder.chmod(0o700)
-    fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX)  # a killed server's snapshot process may still be running
+    wait_for_lock(os.open(folder, os.O_RDONLY))  # a killed server's snapshot process may still be running
     for leftover in folder.glob("tmp*"):  # from an interrupted merge
         shutil.rmtree(leftover)
     try:

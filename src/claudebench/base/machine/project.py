@@ -5,13 +5,13 @@ The user's choices are in `projects.toml`, beside the user's settings, where the
 
 from __future__ import annotations
 
-import fcntl
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import tomli
 
+from claudebench.base.machine.file_locks import open_locked
 from claudebench.base.machine.spelling import stored_path
 from claudebench.base.machine.workspace import names_file
 from claudebench.errors import SettingsError
@@ -107,8 +107,7 @@ def _editing_table(main_checkout: Path) -> Iterator[MutableMapping[str, object]]
     path = projects_file().resolve()  # it may be a link into a repository of dotfiles
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        with projects_file().with_suffix(".lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        with open_locked(projects_file().with_suffix(".lock")):
             load(main_checkout)  # refuses a damaged file
             document = tomlkit.parse(path.read_text(encoding="utf-8") if path.exists() else "")
             yield document.setdefault(stored_path(str(main_checkout)), {})

@@ -9,7 +9,7 @@ unknown on this machine can have tasks on a server, or get some later. The user'
 
 from __future__ import annotations
 
-import fcntl
+import errno
 import json
 import os
 import re
@@ -21,6 +21,7 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import IO, TYPE_CHECKING, NamedTuple
 
+from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.base.machine.repository import SMALL_FILE_BYTES, Repository, find_repository, read_start
 from claudebench.errors import Conflict, SettingsError
 
@@ -76,15 +77,10 @@ def change_names() -> Iterator[SavedWorkspaceNames]:
 def _lock(file: IO[str]) -> None:
     """Lock a file. Any program of the user can hold it for ever, so this fails after a second."""
     until_s = monotonic() + LOCK_WITHIN_S
-    while True:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            if monotonic() > until_s:
-                raise
-            sleep(0.01)
-        else:
-            return
+    while not try_to_lock(file):
+        if monotonic() > until_s:
+            raise BlockingIOError(errno.EWOULDBLOCK, os.strerror(errno.EWOULDBLOCK))
+        sleep(0.01)
 
 
 def names_file() -> Path:

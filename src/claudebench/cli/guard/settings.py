@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import stat
 from contextlib import contextmanager
@@ -21,6 +20,7 @@ from claudebench.agents.guard.rules.rule_loader import (
     read_rule_text,
 )
 from claudebench.agents.setup.settings_files import replace_file
+from claudebench.base.machine.file_locks import wait_for_lock
 from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.guard import cwd_option
@@ -202,7 +202,7 @@ def _locked(folder: Path) -> Iterator[None]:
     """Wait until no other command changes the rules file in this folder."""
     fd = os.open(folder, os.O_RDONLY)
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX)
+        wait_for_lock(fd)
         yield
     finally:
         os.close(fd)

@@ -9,7 +9,6 @@ before they are acknowledged, so they also survive a power loss.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import re
 import secrets
@@ -18,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from time import monotonic
 
+from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.core.store.fsync import flush_to_disk
 from claudebench.core.store.schema_version import NO_WORKSPACE
 
@@ -60,8 +60,10 @@ class WitnessFile:
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self.path: Path | None = path
         try:
-            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
+            is_locked = try_to_lock(self._fd)
+        except OSError:  # a file system without locks
+            is_locked = False
+        if not is_locked:
             os.close(self._fd)
             self._fd = os.open(os.devnull, os.O_RDWR)
             self.path = None

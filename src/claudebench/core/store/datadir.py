@@ -7,7 +7,6 @@ the store and its forks have ended, so a free `store.lock` proves that no store 
 
 from __future__ import annotations
 
-import fcntl
 import json
 import logging
 import os
@@ -20,6 +19,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
+from claudebench.base.machine.file_locks import try_to_lock, unlock
 from claudebench.base.machine.lock_file import LOCK_FILE_BYTES_MAX, read_lock_file
 from claudebench.core.store.aof import cut_incomplete_end, find_damage
 from claudebench.errors import DataDirInUse, IncompatibleStore, SettingsError
@@ -77,7 +77,7 @@ class DataDir:
         except OSError:
             return None
         try:
-            if _try_lock(fd, fcntl.LOCK_SH):
+            if try_to_lock(fd, shared=True):
                 return None
             data = read_lock_file(fd)
             store_socket = (data.get("store") or {}).get("socket")
@@ -183,7 +183,7 @@ class DataDir:
             IncompatibleStore: a store is still running.
         """
         fd = os.open(self.path / "store.lock", os.O_RDWR | os.O_CREAT, 0o600)
-        if _try_lock(fd):
+        if try_to_lock(fd):
             return fd
         os.close(fd)
         raise IncompatibleStore(f"A store is still running in {self.path}; wait until it has stopped")
@@ -286,21 +286,12 @@ class DataDir:
         new.replace(path)
 
 
-def _try_lock(fd: int, kind: int = fcntl.LOCK_EX) -> bool:
-    """Lock a file without waiting. Return False if a conflicting lock is held."""
-    try:
-        fcntl.flock(fd, kind | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
-
-
 def _lock_against_servers(fd: int) -> bool:
     """Take the exclusive lock unless a server has it. Programs that look for a server hold a shared one briefly."""
-    while not _try_lock(fd):
-        if not _try_lock(fd, fcntl.LOCK_SH):
+    while not try_to_lock(fd):
+        if not try_to_lock(fd, shared=True):
             return False
-        fcntl.flock(fd, fcntl.LOCK_UN)
+        unlock(fd)
     return True
 
 

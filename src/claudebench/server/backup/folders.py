@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import shutil
 import tempfile
@@ -11,6 +10,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.core.store.fsync import flush_to_disk
 
 if TYPE_CHECKING:
@@ -24,12 +24,7 @@ def try_lock(folder: Path) -> Iterator[bool]:
     """Lock a directory for the length of a block, and return whether that was possible."""
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        is_locked = True
-    except BlockingIOError:
-        is_locked = False
-    try:
-        yield is_locked
+        yield try_to_lock(fd)
     finally:
         os.close(fd)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import hashlib
 import os
 import re
@@ -12,9 +11,9 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.base.machine.file_locks import open_locked, try_to_lock
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import Conflict, Stale
-from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git import lfs
 from claudebench.work.git.command import Git, GitError
 from claudebench.work.model import LANDED
@@ -404,8 +403,7 @@ def _read_clone_id(state_dir: Path) -> str:
     file = state_dir / "clone-id"
     if file.is_file():
         return file.read_text()
-    with (state_dir / "clone-id.lock").open("a") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with open_locked(state_dir / "clone-id.lock"):
         if not file.is_file():
             temporary = state_dir / "clone-id.new"
             temporary.write_text(os.urandom(8).hex())

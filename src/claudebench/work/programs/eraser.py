@@ -9,7 +9,6 @@ eraser has left. It holds a lock on the worktrees' folder, and ends when nothing
 
 from __future__ import annotations
 
-import fcntl
 import os
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING
 
+from claudebench.base.machine.file_locks import try_to_lock, unlock
 from claudebench.base.machine.files import erase
 from claudebench.base.machine.forge_tokens import environment_without_tokens
 
@@ -87,7 +87,7 @@ def _erase_discarded(worktrees_dir: Path, lock: int) -> None:
             with suppress(OSError):  # such as files that a container has created as root
                 erase(path)
         tried |= paths
-        fcntl.flock(lock, fcntl.LOCK_UN)
+        unlock(lock)
 
 
 @contextmanager
@@ -102,10 +102,9 @@ def _open_folder(folder: Path) -> Iterator[int]:
 def _try_to_lock(descriptor: int) -> bool:
     """Return False if another process has the lock. On NFS, which cannot lock a folder, several erasers can run."""
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as error:
-        return not isinstance(error, BlockingIOError)
-    return True
+        return try_to_lock(descriptor)
+    except OSError:
+        return True
 
 
 if __name__ == "__main__":

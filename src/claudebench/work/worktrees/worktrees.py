@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import copy
-import fcntl
 import os
 import re
 import socket
@@ -21,10 +20,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
+from claudebench.base.machine.file_locks import try_to_lock, unlock
 from claudebench.base.machine.files import erase, exists_inside, read_small
 from claudebench.client.records.change import CheckResult, change_id_of
 from claudebench.client.worker.job import FailTask
-from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git.command import GitError
 from claudebench.work.git.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, RoundState, Snapshot
@@ -715,7 +714,7 @@ class Worktrees:
                             if files.record.is_empty:
                                 erase(record_file)
                                 erase(lock_file)
-                            fcntl.flock(lock, fcntl.LOCK_UN)  # git can leave a daemon that has inherited the file
+                            unlock(lock)  # git can leave a daemon that has inherited the file
                     return
             await asyncio.sleep(LOCK_CHECK_S)
 

@@ -7,7 +7,6 @@ the copy. The copy and the merge base are files, so the next run completes a mer
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
@@ -17,8 +16,8 @@ from hashlib import sha256
 from threading import Event, Thread
 from typing import TYPE_CHECKING
 
+from claudebench.base.machine.file_locks import open_locked, try_to_lock
 from claudebench.base.machine.files import erase, open_regular
-from claudebench.work.file_locks import try_to_lock
 from claudebench.work.presets.sandbox.storage import PRIVATE_FILE, PRIVATE_FOLDER
 
 if TYPE_CHECKING:
@@ -57,8 +56,7 @@ class SharedLogin:
     @contextmanager
     def in_use(self) -> Iterator[None]:
         """Keep the copy and the user's file merged during the block. The last run that ends deletes the copy."""
-        with (self._folder / "runs.lock").open("a") as runs_lock:
-            fcntl.flock(runs_lock, fcntl.LOCK_SH)
+        with open_locked(self._folder / "runs.lock", shared=True) as runs_lock:
             self.merge()
             has_ended = Event()
             thread = Thread(target=self._merge_until, args=(has_ended,), daemon=True)
@@ -82,8 +80,7 @@ class SharedLogin:
 
     def merge(self) -> None:
         """Save tokens that a sandbox has refreshed, and reset everything else in the copy to the user's login."""
-        with (self._folder / "merge.lock").open("a") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        with open_locked(self._folder / "merge.lock"):
             self.copy.parent.mkdir(exist_ok=True)
             self.copy.parent.chmod(PRIVATE_FOLDER)
             copy = self._read_copy()

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import time
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import uuid4
 
+from claudebench.base.machine.file_locks import open_locked, try_to_lock
 from claudebench.base.machine.files import read_small
-from claudebench.work.file_locks import try_to_lock
 from claudebench.work.programs.eraser import discard
 from claudebench.work.programs.sandbox.policy import Mount
 from claudebench.work.programs.sandbox.registry_settings import expand_path
@@ -72,8 +71,7 @@ class SandboxCaches:
     def in_use(self) -> Iterator[None]:
         """Keep the caches from being emptied during the block."""
         self.folder.parent.mkdir(0o700, parents=True, exist_ok=True)
-        with self._lock_file.open("a") as lock:
-            fcntl.flock(lock, fcntl.LOCK_SH)  # this waits for one rename at most
+        with open_locked(self._lock_file, shared=True):  # this waits for one rename at most
             yield
 
     def trim(self) -> None:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from claudebench.base.machine.file_locks import try_to_lock, unlock, wait_for_lock
 from claudebench.errors import SettingsError
-from claudebench.work.file_locks import try_to_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -22,11 +21,11 @@ def hold_project_folder(state_dir: Path, directory: str) -> Iterator[None]:
     digest = hashlib.sha256(os.fsencode(directory)).hexdigest()[:16]
     own_path = state_dir / f"folder-{digest}.lock"
     with own_path.open("a") as own_lock, (state_dir / "folders.lock").open("a") as probe_lock:
-        fcntl.flock(probe_lock, fcntl.LOCK_EX)  # another process's probe would look like a running worker
+        wait_for_lock(probe_lock)  # another process's probe would look like a running worker
         for path in state_dir.glob("folder-*.lock"):
             with path.open("a") as other_lock:
                 if path != own_path and not try_to_lock(other_lock):
                     raise SettingsError("a worker runs for another folder of this clone. Stop it, or use another clone")
-        fcntl.flock(own_lock, fcntl.LOCK_SH)
-        fcntl.flock(probe_lock, fcntl.LOCK_UN)
+        wait_for_lock(own_lock, shared=True)
+        unlock(probe_lock)
         yield

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.agents.protocol.instructions import last_number
+from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.client.records.change import ChangeRecord, change_id_of
 from claudebench.errors import Conflict, NotFound
 from claudebench.work.commit_message import default_message, without_task_trailer
-from claudebench.work.file_locks import try_to_lock
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.git.commit_log import read_log
 from claudebench.work.merge_queue.changes import describe_change
