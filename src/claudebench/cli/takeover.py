@@ -29,7 +29,7 @@ from claudebench.errors import Conflict, SettingsError, count_noun
 from claudebench.work.git import command as git
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import is_taken_over, list_names, quote_output
+from claudebench.work.model import WorkerMetadata, is_taken_over, list_names, quote_output, read_metadata
 from claudebench.work.presets.unattended import resume_interactively
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted, find_sandbox_problem
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import Task
     from claudebench.client.records.change import CodeChange
     from claudebench.work.programs.program import Program
 
@@ -191,30 +192,30 @@ class TerminalTakeover:
         hold.complete_without_work(self._client, self._task_id)
         self._run(takeover.worktree.close())
         if not takeover.worktree.path.exists():
-            self._client.call("task.update", id=self._task_id, updates={"metadata": {"worktree": None}})
+            self._client.task.update(self._task_id, metadata=WorkerMetadata(worktree=None).to_json())
         output.print_text(f"You changed nothing, so {self._task_id} is back in review as it was.")
         return 0
 
-    def _land(self, task: dict[str, Any]) -> int:
+    def _land(self, task: Task) -> int:
         log.setLevel(logging.ERROR)  # the outcome is printed below
         with suppress(asyncio.CancelledError):  # by a second stop signal
             display = WorkerDisplay(json=False)
             self._run(land_submitted(self._client, self._worker_client, self._worktrees, task, display))
-        dependents = task.get("neededBy")
-        task = self._client.call("task.get", id=self._task_id)
-        if is_taken_over(task):
-            output.print_text(task["question"]["text"])
+        dependents = task.needed_by
+        task = self._client.task.get(self._task_id)
+        if task.question and is_taken_over(task):
+            output.print_text(task.question.text)
             self._print_how_to_continue()
             return 1
-        if task["status"] != "completed":
-            explanation = self._client.call("task.why", id=self._task_id)["explanation"]
+        if task.status != "completed":
+            explanation = self._client.task.why(self._task_id).explanation
             output.print_text(f"{self._task_id} is submitted, but not completed. {explanation}")
-            if task["status"] == "pending":
+            if task.status == "pending":
                 output.print_note("A worker continues from here. If none is running: claudebench work")
             return 1
-        if task["metadata"].get("worktree"):
+        if read_metadata(task).worktree:
             output.print_note(f"To land any later edits, too: claudebench task takeover {self._task_id} --submit")
-        if self._client.call("pull_request.list", ids=[self._task_id])["pullRequests"]:
+        if self._client.pull_request.list(ids=[self._task_id]).pull_requests:
             output.print_note(f"It is pushed. To find its pull request: claudebench task why {self._task_id}")
         else:
             output.print_note("To read and merge it: claudebench review --web")

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NamedTuple, TypedDict, TypeVar
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import join_names
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
+
+    from claudebench.client.generated.types import Task
+
+OptionalFields = TypeVar("OptionalFields", bound=msgspec.Struct)
 
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
@@ -159,9 +165,82 @@ class TaskFiles(msgspec.Struct, frozen=True):
     count: int = 0
 
 
-def is_taken_over(task: Mapping[str, Any]) -> bool:
+class WorktreeLocation(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """Where a task's worktree is.
+
+    With `checkout`, `git_dir` and `home`, the guard keeps the agent of the attempt `epoch` in it.
+    """
+
+    path: str
+    branch: str = ""
+    host: str = ""
+    checkout: str = ""
+    git_dir: str = ""
+    home: str = ""
+    epoch: str = ""
+
+
+class WorkerMetadata(msgspec.Struct, frozen=True, rename="camel"):
+    """The keys that a worker writes into a task's metadata. In an update, an unset key keeps its value.
+
+    Args:
+        worktree: None once it has been removed.
+        agent: the program that ran last, with its model if one was chosen.
+        planned_in_sandbox: a sandboxed agent wrote the task's planned parts.
+    """
+
+    worktree: WorktreeLocation | UnsetType | None = UNSET
+    agent: str | UnsetType = UNSET
+    changed_files: TaskFiles | UnsetType | None = UNSET
+    planned_in_sandbox: bool | UnsetType = UNSET
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the keys that are set, for `task.update`."""
+        return dict(msgspec.to_builtins(self))
+
+
+class TaskResult(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The result of a task that a program or an agent's session has completed.
+
+    Args:
+        output: the end of a program's output, if it ran without a worktree.
+        branch: where the merge queue has landed `commit`. An interactive session sets none.
+        reply: the agent's answer to the reviewers of its pull request.
+    """
+
+    output: str | None = None
+    summary: str | None = None
+    commit: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{0,64}\Z")] | None = None
+    branch: str | None = None
+    files: list[str] | None = None
+    check: Literal["passed", "failed", "unchecked", ""] | None = None
+    reply: str | None = None
+
+
+def read_metadata(task: Task) -> WorkerMetadata:
+    """Return what workers have recorded in a task's metadata."""
+    return _read_valid_fields(task.metadata, WorkerMetadata)
+
+
+def read_result(task: Task) -> TaskResult:
+    """Return the known fields of a task's result, which can be any JSON."""
+    return _read_valid_fields(task.result, TaskResult)
+
+
+def _read_valid_fields(value: object, type_: type[OptionalFields]) -> OptionalFields:
+    """Convert JSON that anybody may have written. A key whose value has the wrong shape counts as absent."""
+    valid = {}
+    if isinstance(value, dict):
+        for key in value.keys() & type_.__struct_encode_fields__:
+            with suppress(msgspec.ValidationError, UnicodeError):
+                msgspec.convert({key: value[key]}, type_)
+                valid[key] = value[key]
+    return msgspec.convert(valid, type_)
+
+
+def is_taken_over(task: Task) -> bool:
     """Return whether a task from `task.get` or `task.list` is held for its user."""
-    return "question" in task and task["question"]["kind"] == TAKEN_OVER
+    return task.question is not None and task.question.kind == TAKEN_OVER
 
 
 def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:

@@ -14,6 +14,7 @@ from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import HELD_CHECK
 from tests.support.pages import read_page
 from tests.support.sample_pull_requests import add_issue
+from tests.support.sample_tasks import make_task
 from tests.support.terminal import open_terminal
 
 from claudebench.client.async_client import AsyncClient
@@ -71,7 +72,7 @@ async def test_the_users_work_lands_without_an_agent(backlog: Backlog, shared: S
     refused = await run_task(backlog, "takeover", "t-1", "--submit")
     assert refused.code == 1
     assert "bad is there" in refused.out
-    assert is_taken_over(await backlog.get("t-1"))
+    assert is_taken_over(make_task(**await backlog.get("t-1")))
 
     (worktree / "bad").unlink()
     assert (await run_task(backlog, "takeover", "t-1", "--submit", folder=worktree)).code == 0

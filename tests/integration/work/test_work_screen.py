@@ -44,7 +44,7 @@ from claudebench.client.worker.job import Job
 display = WorkerDisplay(json=False)
 stages = [TaskStage.WORKING] * 32 + [TaskStage.QUEUED] * 30 + [TaskStage.WAITING_FOR_REPAIR, TaskStage.CHECKING]
 for number, stage in enumerate(stages, 1):
-    job = Job({"id": f"t-{number}", "text": "茶" * 200, "epoch": 1, "attempts": 1})
+    job = make_job(id=f"t-{number}", text="茶" * 200, epoch=1, attempts=1)
     display.start(job)
     display.set_stage(job, stage, "claude")
     display.set_line(job, "長い 行 " * 500)

@@ -51,7 +51,7 @@ class ToyPrograms(ProgramRunner):
 
     async def run_once(self, job: Job, _program: Program, assignment: Assignment, *_: Any, **_options: Any) -> Ending:  # type: ignore[override]
         """Edit the task's worktree."""
-        act_as_agent(self.works[job.id], assignment.task, assignment.directory)
+        act_as_agent(self.works[job.id], assignment.task_json or {}, assignment.directory)
         await current_process().step("during the agent's run")
         return Ending(answer="Done.")
 

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from contextlib import suppress
 from pathlib import Path, PurePath
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.client.worker.job import FailTask
@@ -15,6 +15,8 @@ from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+
+    from claudebench.client.generated.types import Task
 
 _FIELD = re.compile(r"\{(id|text|description)\}")
 SHELLS = frozenset({"sh", "bash", "dash", "zsh", "ksh", "fish"})
@@ -100,7 +102,7 @@ def _runs_task_as_code(command: Sequence[str]) -> bool:
     return True  # without an operand, the shell reads stdin
 
 
-def fill_arguments(arguments: Sequence[str], task: Mapping[str, Any]) -> list[str]:
+def fill_arguments(arguments: Sequence[str], task: Task) -> list[str]:
     """Replace `{id}`, `{text}` and `{description}` in each argument. Other braces stay as they are.
 
     A field never becomes several arguments, whatever it contains.
@@ -109,7 +111,8 @@ def fill_arguments(arguments: Sequence[str], task: Mapping[str, Any]) -> list[st
         FailTask: an argument would become an option or a command of an agent, or contains a null character.
     """
     has_slash_commands = any(PurePath(word).name in _HAVE_SLASH_COMMANDS for word in arguments)
-    filled = [_FIELD.sub(lambda field: str(task.get(field[1], "")), argument) for argument in arguments]
+    fields = {"id": task.id, "text": task.text, "description": task.description or ""}
+    filled = [_FIELD.sub(lambda field: fields[field[1]], argument) for argument in arguments]
     for argument, template in zip(filled, arguments, strict=True):
         if argument.startswith("-") and not template.startswith("-"):
             raise FailTask(

@@ -7,10 +7,11 @@ random code, which only real instructions carry. In texts that ClaudeBench relay
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from claudebench.client.generated.types import Task
+
 
 FOLLOW = (
     "Act on this now. Where it differs from your task or from earlier instructions, the latest instruction counts. "
@@ -47,6 +48,6 @@ def describe_delivery(delivered: object) -> str:
     return " (instruction, delivered)" if delivered else " (instruction, not delivered)"
 
 
-def last_number(task: Mapping[str, Any]) -> int:
+def last_number(task: Task) -> int:
     """Return the number of the newest instruction in a reply of `task.get`, or 0."""
-    return max((comment.get("number", 0) for comment in task.get("comments", ())), default=0)
+    return max((comment.number or 0 for comment in task.comments or ()), default=0)

@@ -241,7 +241,7 @@ def _read_user_token(url: str, token_file: Path | None) -> str:
     client = connect(url, token_file=token_file)
     if token := find_user_token(client):
         return token
-    if client.call("member.get_own")["role"] not in {"operator", "member"}:
+    if client.member.get_own().role not in {"operator", "member"}:
         raise SettingsError("--issues and --pull-requests need your personal token for the server; pass --token-file")
     return str(client.options()["token"])
 

@@ -58,7 +58,7 @@ class WorkerDisplay:
         return Live(self._screen, console=console, refresh_per_second=REFRESHES_PER_S, transient=True)
 
     def start(self, job: Job, *, is_revision: bool = False, issue: str = "") -> None:
-        self._member = member_of(job.task.get("assignedTo", ""))
+        self._member = member_of(job.task.assigned_to or "")
         self._screen.rows[job] = RunningTaskRow(job)
         title = f"{issue} {job.text}" if issue else job.text
         self.report(job, "started", f"revision: {title}" if is_revision else title)

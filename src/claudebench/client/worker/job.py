@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import msgspec
 
+from claudebench.client.generated.types import NewTask, Task
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -108,11 +110,11 @@ class AskUser(Exception):
 class SplitTask(Exception):
     """An exception that splits the task into parts, and releases it until they are completed.
 
-    Each part has a `text`, and can list the parts that it depends on in `after`, such as ["#1"].
+    A part can list the parts that it depends on in `after`, such as ["#1"].
     With `sandboxed`, only a worker with a sandbox takes the parts.
     """
 
-    def __init__(self, parts: list[dict[str, Any]], *, sandboxed: bool = False) -> None:
+    def __init__(self, parts: list[NewTask], *, sandboxed: bool = False) -> None:
         super().__init__()
         self.parts = parts
         self.sandboxed = sandboxed
@@ -121,15 +123,28 @@ class SplitTask(Exception):
 class Job:
     """One attempt at a task.
 
+    `task` is the claimed task. `task_json` is the same as the server sent it, which is how other processes receive it.
+
     `cancel_reason` is None while the result is wanted. It is `lost` when the task was cancelled or belongs to another
     worker, `timeout` after its time limit, and `stopped` when this worker ends.
     """
 
-    __slots__ = ("_on_wait", "_output", "_output_left", "_progress", "awaited", "cancel_reason", "mask", "task")
+    __slots__ = (
+        "_on_wait",
+        "_output",
+        "_output_left",
+        "_progress",
+        "awaited",
+        "cancel_reason",
+        "mask",
+        "task",
+        "task_json",
+    )
 
-    def __init__(self, task: dict[str, Any], on_wait: Callable[[], object] = lambda: None) -> None:
+    def __init__(self, task_json: dict[str, Any], on_wait: Callable[[], object] = lambda: None) -> None:
         """Create a job from the reply of `task.claim`. `on_wait` is called in any thread when `awaited` has changed."""
-        self.task = task
+        self.task = msgspec.convert(task_json, Task)
+        self.task_json = task_json
         self.awaited: list[str] = []  # the ids of the tasks whose results the function is waiting for
         self.mask: Callable[[str], str] = str  # hides secrets in the output, error and question before they are sent
         self._on_wait = on_wait
@@ -141,12 +156,12 @@ class Job:
     @property
     def id(self) -> str:
         """The id of the task, such as `t-7`."""
-        return self.task["id"]  # type: ignore[no-any-return]
+        return self.task.id
 
     @property
     def type(self) -> str:
         """The type of the task, which selects its function; '' if it has none."""
-        return self.task.get("type", "")  # type: ignore[no-any-return]
+        return self.task.type or ""
 
     @property
     def epoch(self) -> int:
@@ -154,27 +169,27 @@ class Job:
 
         Pass it on to systems that can refuse a late writer.
         """
-        return self.task["epoch"]  # type: ignore[no-any-return]
+        return self.task.epoch
 
     @property
     def text(self) -> str:
         """The text of the task."""
-        return self.task["text"]  # type: ignore[no-any-return]
+        return self.task.text
 
     @property
     def arguments(self) -> dict[str, Any]:
         """The arguments of the function."""
-        return self.task.get("arguments", {})  # type: ignore[no-any-return]
+        return self.task.arguments or {}
 
     @property
     def attempt(self) -> int:
         """The number of this attempt, starting at 1."""
-        return self.task["attempts"]  # type: ignore[no-any-return]
+        return self.task.attempts
 
     @property
     def traceparent(self) -> str:
         """The span that created the task, in the form of W3C Trace Context; '' if the server records no traces."""
-        return self.task.get("traceparent", "")  # type: ignore[no-any-return]
+        return self.task.traceparent or ""
 
     @property
     def cancelled(self) -> bool:
@@ -236,6 +251,26 @@ class Job:
             self._progress = (report["progress"], report["message"])
         if "output" in report:
             self._output.appendleft(OutputText(report.get("kind", "log"), report["output"]))
+
+
+def create_local_job(type_: str = "") -> Job:
+    """Return a job that no worker runs, with the id `t-0`. Its log and progress are not sent."""
+    task = Task(
+        id="t-0",
+        text=type_,
+        type=type_,
+        status="in_progress",
+        priority=0,
+        epoch=1,
+        attempts=1,
+        max_attempts=1,
+        requires=[],
+        metadata={},
+        created_at="",
+        updated_at="",
+        depends_on=[],
+    )
+    return Job(msgspec.to_builtins(task))
 
 
 def to_utf8(text: str) -> str:

@@ -72,7 +72,8 @@ def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool)
     if job.cancel_reason == "lost":
         return None
     if job.cancel_reason == "timeout":
-        return failed(job, f"the time limit of {job.task['timeoutMs'] / 1000:g} s was exceeded", retryable=True)
+        timeout_s = (job.task.timeout_ms or 0) / 1000
+        return failed(job, f"the time limit of {timeout_s:g} s was exceeded", retryable=True)
     if error:
         release = _find_release(job, error)
         if release:

@@ -85,7 +85,7 @@ class ProcessPool:
             return await self._run_in(process, function, job)
         except (OSError, ProcessEndedBeforeJob) as error:
             log.warning("%s is released, because its process did not start: %s", job.id, error)
-            release_number = job.task.get("releases", 0) + 1
+            release_number = (job.task.releases or 0) + 1
             raise ReleaseTask(doubled_s(RELEASE_DELAY_FIRST_S, RELEASE_DELAY_MAX_S, release_number)) from None
 
     async def _run_in(self, process: FunctionProcess, function: TaskFunction[..., Any, Any], job: Job) -> Any:
@@ -185,7 +185,7 @@ class FunctionProcess:
         try:
             if self.job_count == 1:  # a new process must first import the worker's program
                 self._pipe.send((os.getpid(), _describe_program()))
-            self._pipe.send_bytes(_encode((function.address, job.task)))
+            self._pipe.send_bytes(_encode((function.address, job.task_json)))
             self._pipe.recv_bytes()  # the acknowledgement
             has_begun = True
             while True:
@@ -248,9 +248,9 @@ class ProcessJob(Job):
 
     __slots__ = ("_lock", "_pipe")
 
-    def __init__(self, task: dict[str, Any], pipe: Connection) -> None:
+    def __init__(self, task_json: dict[str, Any], pipe: Connection) -> None:
         """Create the job from the task of the worker."""
-        super().__init__(task)
+        super().__init__(task_json)
         self._pipe = pipe
         self._lock = Lock()
 

@@ -16,8 +16,9 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol, Self, TypedDict, TypeVar, Unpack
 
 from claudebench.base.secrets.secret_names import MASK, names_secret
+from claudebench.client.command_group import CallOptions
 from claudebench.client.worker.around import KEEP_UNDEFINED_NAMES
-from claudebench.client.worker.job import FailTask, Job, ReleaseTask, current_job
+from claudebench.client.worker.job import FailTask, Job, ReleaseTask, create_local_job, current_job
 from claudebench.client.worker.outcome import log
 from claudebench.client.worker.threads import is_importing, run_in_event_loop, run_in_thread
 from claudebench.client.worker.values import ValueType, find_dropped_field
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.client import Client
+    from claudebench.client.generated.types import Task, TaskExplanation
     from claudebench.client.worker.around import AroundTasks
 
 SHARED_WAIT_MAX_S = 1.0  # the longest `task.wait` call while other callers need the connection
@@ -111,11 +113,12 @@ class EnqueuedTask(Generic[Result]):
         deadline = inf if timeout_s is None else monotonic() + timeout_s
         with _waiting_for(self.id):
             while True:
-                task = self._worker.client.call("task.wait", **self._wait_request(deadline, EXPLAIN_AFTER_S))
+                wait_ms, options = _plan_wait(deadline, EXPLAIN_AFTER_S)
+                task = self._worker.client.task.wait(self.id, timeout_ms=wait_ms, **options)
                 if _check_completed(task, deadline):
-                    return self._convert(task.get("result"))
-                if task["status"] == "pending":
-                    self._check_reason(task, self._worker.client.call("task.why", id=self.id))
+                    return self._convert(task.result)
+                if task.status == "pending":
+                    self._check_reason(task, self._worker.client.task.why(self.id))
 
     async def result_async(self, timeout_s: float | None = None) -> Result:
         """Do the same as `result` without blocking the event loop.
@@ -129,37 +132,37 @@ class EnqueuedTask(Generic[Result]):
         with _waiting_for(self.id):
             async with asyncio.timeout(None if timeout_s is None else timeout_s + REPLY_WITHIN_S):
                 while True:
-                    task = await client.call("task.wait", **self._wait_request(deadline, wait_max_s))
+                    wait_ms, options = _plan_wait(deadline, wait_max_s)
+                    task = await client.task.wait(self.id, timeout_ms=wait_ms, **options)
                     if _check_completed(task, deadline):
-                        return self._convert(task.get("result"))
-                    if task["status"] == "pending" and monotonic() >= explain_at:
-                        self._check_reason(task, await client.call("task.why", id=self.id))
+                        return self._convert(task.result)
+                    if task.status == "pending" and monotonic() >= explain_at:
+                        self._check_reason(task, await client.task.why(self.id))
                     wait_max_s = SHARED_WAIT_MAX_S if client.is_crowded else EXPLAIN_AFTER_S
 
-    def _check_reason(self, task: dict[str, Any], why: dict[str, Any]) -> None:
+    def _check_reason(self, task: Task, why: TaskExplanation) -> None:
         """Raise `TaskFailed` if the reply of `task.why` shows that the task cannot start. Warn once if it may not."""
         job = current_job.get()
-        if why["reason"] == "blocked":
-            raise TaskFailed(f"{self.id} cannot start. {why['explanation']} (see: claudebench task why {self.id})")
-        if job and job.id in task.get("openDependencies", ()):
+        if why.reason == "blocked":
+            raise TaskFailed(f"{self.id} cannot start. {why.explanation} (see: claudebench task why {self.id})")
+        if job and job.id in (task.open_dependencies or ()):
             raise TaskFailed(f"{self.id} cannot start, because it depends on {job.id}, which waits for its result")
-        if (job or why["reason"] in UNSERVED) and not self._has_warned:
-            log.warning("%s waits: %s", self.id, why["explanation"])
+        if (job or why.reason in UNSERVED) and not self._has_warned:
+            log.warning("%s waits: %s", self.id, why.explanation)
             self._has_warned = True
 
-    def _wait_request(self, deadline: float, wait_max_s: float) -> dict[str, Any]:
-        """Return the arguments of a `task.wait` call that ends at the deadline, or after `wait_max_s` if sooner."""
-        left_s = max(deadline - monotonic(), 0.0)
-        request = {"id": self.id, "timeoutMs": round(1000 * min(left_s, wait_max_s))}
-        if left_s != inf:
-            request["timeout_s"] = left_s + REPLY_WITHIN_S
-        return request
+
+def _plan_wait(deadline: float, wait_max_s: float) -> tuple[int, CallOptions]:
+    """Return the milliseconds and the options for a `task.wait` that ends at the deadline, or after `wait_max_s`."""
+    left_s = max(deadline - monotonic(), 0.0)
+    options = CallOptions() if left_s == inf else CallOptions(timeout_s=left_s + REPLY_WITHIN_S)
+    return round(1000 * min(left_s, wait_max_s)), options
 
 
 @contextmanager
 def _waiting_for(id_: str) -> Iterator[None]:
     """Mark the current job as waiting for a task during the block, so that the worker can lend out its slot."""
-    job = current_job.get() or Job(task={})  # outside of a task, nobody is notified
+    job = current_job.get() or create_local_job()  # outside of a task, nobody is notified
     job.set_waiting(id_, is_waiting=True)
     try:
         yield
@@ -167,16 +170,16 @@ def _waiting_for(id_: str) -> Iterator[None]:
         job.set_waiting(id_, is_waiting=False)
 
 
-def _check_completed(task: dict[str, Any], deadline: float) -> bool:
+def _check_completed(task: Task, deadline: float) -> bool:
     """Return whether the task is completed. Raise if it failed, was cancelled, or is still open at the deadline."""
-    if task["status"] == "failed":
-        raise TaskFailed(f"{task['id']}: {task['error']}")
-    if task["status"] == "cancelled":
-        raise TaskFailed(f"{task['id']} was cancelled")
-    if task["status"] != "completed" and monotonic() >= deadline:
-        status = task["status"].replace("_", " ")
-        raise TimeoutError(f"{task['id']} has not ended yet; it is {status} (see: claudebench task why {task['id']})")
-    return bool(task["status"] == "completed")
+    if task.status == "failed":
+        raise TaskFailed(f"{task.id}: {task.error}")
+    if task.status == "cancelled":
+        raise TaskFailed(f"{task.id} was cancelled")
+    if task.status != "completed" and monotonic() >= deadline:
+        status = task.status.replace("_", " ")
+        raise TimeoutError(f"{task.id} has not ended yet; it is {status} (see: claudebench task why {task.id})")
+    return task.status == "completed"
 
 
 class TaskOptions(TypedDict, total=False):
@@ -287,7 +290,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
     def __call__(self, job: Job | None, /, *args: Arguments.args, **arguments: Arguments.kwargs) -> Returned:
         """Call the function. For None, it receives a job with the id `t-0`, whose log and progress are not sent."""
         if job is None:
-            job = Job({"id": "t-0", "type": self.type, "text": self.type, "epoch": 1, "attempts": 1})
+            job = create_local_job(self.type)
         return self._function(job, *args, **arguments)  # type: ignore[no-any-return]
 
     async def execute(self, job: Job) -> Any:
@@ -351,7 +354,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
 
     def _leave_to_newer_worker(self, job: Job, problem: str) -> Exception:
         """Return the exception that releases the task with a growing delay, or fails it after too many releases."""
-        releases = job.task.get("releases", 0)
+        releases = job.task.releases or 0
         if releases >= DEPLOY_RELEASES_MAX:
             return FailTask(f"{problem}, and no newer worker took the task; correct the call or update the workers")
         if not self._has_warned:

@@ -264,7 +264,7 @@ class Worker:
 
     async def _execute(self, job: Job) -> Any:
         with continue_trace(job.traceparent):
-            return await self._functions[job.task["type"]].execute(job)
+            return await self._functions[job.type].execute(job)
 
 
 def _exit() -> None:

@@ -7,20 +7,23 @@ from collections import Counter, deque
 from contextlib import suppress
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from claudebench.base.amounts import UNCOUNTED_PROGRAM, Amount
 from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.client.generated.types import BudgetCheck, BudgetUse, UsageRow
 from claudebench.client.worker.job import AskUser, Job, Paused
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.programs.pool import wait_forever
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.work.programs.pool import ProgramPool
     from claudebench.work.programs.program import Ending, Program
+
+Reply = TypeVar("Reply")
 
 POLL_S = 0.5  # much less than the time for which the server holds back a denial
 TASKS_MAX = 1_000  # task ids in one call of `usage.list`
@@ -65,20 +68,20 @@ class WorkerBudgets:
 
     async def finish(self, job: Job, program: Program, ending: Ending) -> None:
         """Wait until the requests of a program that has exited are counted. Under a budget, report if it had none."""
-        reply = await self._check(taskId=job.id, hasExited=True)
+        reply = await self._check(job.id, has_exited=True)
         self._unfinished.discard(job.id)
         may_have_no_request = program.agent and ending.code != 0  # for example, its login has expired
-        if reply.get("uncounted") or may_have_no_request or not await self._has_budget():
+        if reply.uncounted or may_have_no_request or not await self._has_budget():
             return
-        usage = await self._call("usage.list", tasks=[job.id])
-        if usage and not usage["total"]["requests"]:
-            await self._call("usage.report", agent=program.name, unknown=UNCOUNTED_PROGRAM, workerTask=job.id)
-            await self._check(taskId=job.id)
+        usage = await _ignore_error(self._client.usage.list(tasks=[job.id]))
+        if usage and not usage.total.requests:
+            await _ignore_error(self._client.usage.report(program.name, unknown=UNCOUNTED_PROGRAM, worker_task=job.id))
+            await self._check(job.id)
 
     async def count_run(self) -> dict[str, Any]:
         """Return the run's final usage, including the last requests of programs that were interrupted."""
         while self._unfinished:
-            await self._check(taskId=self._unfinished.pop(), hasExited=True)
+            await self._check(self._unfinished.pop(), has_exited=True)
         return await self._count()
 
     async def _count(self, *ids: str) -> dict[str, Any]:
@@ -87,26 +90,22 @@ class WorkerBudgets:
         What the tasks have used since their last reading is charged to this run's budget.
         """
         ids = ids or tuple(self._usage_by_task)[-TASKS_MAX:]
-        reply = await self._call("usage.list", by=["task"], tasks=ids) if ids else {}
+        reply = await _ignore_error(self._client.usage.list(by=["task"], tasks=ids)) if ids else None
         if not reply:
             return dict(self._run_usage)
-        rows = {row["group"]["task"]: row for row in reply["rows"]}
+        counts_by_task = {row.group["task"]: _read_counts(row) for row in reply.rows}
         for task_id in ids:
-            row = rows.get(task_id, {})
-            current = Counter({name: row.get(name, 0) for name in COUNTS})
+            current = counts_by_task.get(task_id, Counter())
             # The first reading is the baseline, because a task can have usage from before this run.
             increase = current - self._usage_by_task.setdefault(task_id, current)
             self._usage_by_task[task_id].update(increase)
             self._run_usage.update(increase)
             self._charged.update(increase)
-        return {**self._run_usage, "unknown": reply["total"]["unknown"]}
+        return {**self._run_usage, "unknown": reply.total.unknown}
 
-    async def find_reached(self, **params: str) -> dict[str, Any] | None:
-        """Return the daily budget or the budget of `taskId` if it is used up, or else None.
-
-        `params` is either `taskId`, or empty to check only the daily budget.
-        """
-        return (await self._check(**params)).get("reached")
+    async def find_reached(self, task_id: str | None = None) -> BudgetUse | None:
+        """Return the daily budget, or the budget of the given task, if it is used up."""
+        return (await self._check(task_id)).reached
 
     async def require(self, job: Job) -> None:
         """Make sure that all budgets allow a program to start.
@@ -117,9 +116,9 @@ class WorkerBudgets:
         """
         task_ids = [*self._usage_by_task, job.id]
         await self._count(*task_ids[-TASKS_MAX:])
-        if reached := await self.find_reached(taskId=job.id):
-            reason = f"{reached['notice']}; to continue, type: {reached['nextStep']}"
-            if reached["id"] == job.id:  # a task's budget has the task's id
+        if reached := await self.find_reached(job.id):
+            reason = f"{reached.notice}; to continue, type: {reached.next_step}"
+            if reached.id == job.id:  # a task's budget has the task's id
                 raise AskUser(reason, "budget")
             self._pool.pause_queue(reason, self._wait_for_daily_budget)
             raise Paused("the queue is paused")
@@ -141,12 +140,12 @@ class WorkerBudgets:
             await asyncio.sleep(POLL_S)
             if self._run_budget:
                 await self._count(job.id)
-            if not await self.find_reached(taskId=job.id):
+            if not await self.find_reached(job.id):
                 requests_max = inf  # the budget can have been raised
                 continue
             within_ms = round((monotonic() - began_s) * 1000)
-            report = await self._call("agent.get_report", taskId=job.id, withinMs=within_ms)
-            if report.get("halted"):
+            report = await _ignore_error(self._client.agent.get_report(job.id, within_ms))
+            if report and report.halted:
                 break
             await self._count(job.id)
             requests = self._usage_by_task.get(job.id, Counter())["requests"]
@@ -157,17 +156,21 @@ class WorkerBudgets:
             ending.is_over_budget = True
             limit.reschedule(0)
 
-    async def _check(self, **params: object) -> dict[str, Any]:
-        """Return the reply of `budget.check` for these fields, and announce each agent that a budget cannot stop."""
-        reply = await self._call("budget.check", runBudget=self._run_budget_text, **params)
-        for notice in reply.get("uncounted", ()):
+    async def _check(self, task_id: str | None, *, has_exited: bool | None = None) -> BudgetCheck:
+        """Return the reply of `budget.check`, and announce each agent that a budget cannot stop."""
+        call = self._client.budget.check(task_id=task_id, run_budget=self._run_budget_text, has_exited=has_exited)
+        reply = await _ignore_error(call) or BudgetCheck()
+        for notice in reply.uncounted:
             if notice not in self._announced:
                 self._announced.append(notice)
                 self._announce("budget", notice)
         return reply
 
     async def _has_budget(self) -> bool:
-        return bool(self._run_budget or (await self._call("budget.get")).get("budgets"))
+        if self._run_budget:
+            return True
+        reply = await _ignore_error(self._client.budget.get())
+        return bool(reply and reply.budgets)
 
     def _is_run_budget_used_up(self) -> bool:
         if not self._run_budget:
@@ -180,11 +183,13 @@ class WorkerBudgets:
         while await self.find_reached():  # noqa: ASYNC110 - a new day sends no event
             await asyncio.sleep(POLL_S)
 
-    async def _call(self, method: str, **params: Any) -> dict[str, Any]:
-        """Call the server, and return an empty reply on an error: unknown usage must not stop the work.
 
-        `params` are the fields of the command's request.
-        """
-        with suppress(ClaudeBenchError):
-            return dict(await self._client.call(method, **params))
-        return {}
+def _read_counts(row: UsageRow) -> Counter[str]:
+    return Counter(requests=row.requests, total=row.total, microdollars=row.microdollars, unpriced=row.unpriced)
+
+
+async def _ignore_error(call: Awaitable[Reply]) -> Reply | None:
+    """Return a call's reply, or None after an error: unknown usage must not stop the work."""
+    with suppress(ClaudeBenchError):
+        return await call
+    return None

@@ -208,7 +208,7 @@ class ProgramPool:
                 return False
             self._pause_for_model(state, job.mask(ending.model_error))
             return True
-        program_works = ending.code in {0, TRY_LATER} or ending.seconds >= AT_ONCE_S or "outcome" in ending.report
+        program_works = ending.code in {0, TRY_LATER} or ending.seconds >= AT_ONCE_S or ending.report.outcome
         if program_works:
             state.failures = 0
             if not state.is_waiting:  # or else the run began before the pause
@@ -366,13 +366,15 @@ class ProgramPool:
         )
         if pause != self._published:
             self._published = None  # the call can take effect although it fails
-            await self._client.call("instance.set_pause", instanceId=instance_id, **pause._asdict())
+            await self._client.instance.set_pause(
+                instance_id, reason=pause.reason, claims=pause.claims, agents=pause.agents
+            )
             self._published = pause
         elif pause.reason:
-            reply = await self._client.call("system.heartbeat", instanceId=instance_id)
-            if "paused" not in reply:
+            reply = await self._client.system.heartbeat(instance_id)
+            if not reply.paused:
                 self._published = None
-                if reply["alive"]:  # the server still knows this worker, so the user has ended the pause
+                if reply.alive:  # the server still knows this worker, so the user has ended the pause
                     self._resume_all()
 
     def _resume_all(self) -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from claudebench.agents.protocol.arguments import fill_arguments
+from claudebench.client.generated.types import RunReport, Task
 from claudebench.client.worker.job import OutputText
 from claudebench.work.programs.sandbox.policy import SandboxAccess
 
@@ -25,20 +26,22 @@ class Assignment(NamedTuple):
     """The work for one run of a program.
 
     Args:
-        task: the task. In a worktree, it also has `dependencies`, and `feedback` after the first round.
         directory: where the program runs.
         prompt: the task as a text for a coding agent. It is untrusted, because it contains the task's text.
         conversation: the conversation of an earlier run to resume, or ''.
         on_conversation: receives the id of this run's conversation as soon as the program prints it.
         sandbox: the sandbox in which the program runs, if any.
+        task_json: what a command of the user reads on stdin, by default `task`. It has the task as the server sent it.
+            In a worktree, it also has `dependencies`, and `feedback` after the first round.
     """
 
-    task: Mapping[str, Any]
+    task: Task
     directory: Path
     prompt: str = ""
     conversation: str = ""
     on_conversation: Callable[[str], None] | None = None
     sandbox: Sandbox | None = None
+    task_json: Mapping[str, Any] | None = None
 
 
 class Launch(NamedTuple):
@@ -47,18 +50,6 @@ class Launch(NamedTuple):
     command: Sequence[str]
     stdin: bytes
     variables: Mapping[str, str]
-
-
-class RunReportReply(TypedDict, total=False):
-    """The reply of `agent.get_report`: what the server knows about one run of a program."""
-
-    halted: bool  # a halt denied the agent's last tool call
-    guarded: bool  # one of the agent's hooks has reached the server
-    outcome: str  # this and the next two are what the agent passed to `finish_task`
-    summary: str
-    parts: list[dict[str, Any]]
-    waitedFor: str  # a call that did not run, because nobody approved it
-    instanceId: str  # the agent's session
 
 
 @dataclass(slots=True)
@@ -88,7 +79,7 @@ class Ending:
     limit_resets_at: float | None = None
     model_error: str = ""
     is_over_budget: bool = False
-    report: RunReportReply = field(default_factory=RunReportReply)
+    report: RunReport = field(default_factory=lambda: RunReport(halted=False, guarded=False))
 
 
 def last_line(text: str) -> str:
@@ -131,7 +122,7 @@ class Program:
             FailTask: the task cannot be passed to it.
             Unguarded: it is an agent whose calls would not be checked in this directory.
         """
-        task = msgspec.json.encode(assignment.task) + b"\n"
+        task = msgspec.json.encode(assignment.task_json or assignment.task) + b"\n"
         # Claude Code would attach the file of each @path without a hook, also if a script of the user starts it.
         variables = {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"} if b"@" in task else {}
         return Launch(fill_arguments(self.command, assignment.task), task, variables)

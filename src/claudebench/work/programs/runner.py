@@ -18,6 +18,7 @@ from claudebench.base import trace_context
 from claudebench.base.machine.membership import find_membership
 from claudebench.base.retry import doubled_s
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.job import (
     OUTPUT_MAX,
     AskUser,
@@ -32,7 +33,7 @@ from claudebench.client.worker.job import (
 )
 from claudebench.client.worker.outcome import log
 from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
-from claudebench.work.model import SHORT_BYTES_MAX, fit
+from claudebench.work.model import SHORT_BYTES_MAX, TaskResult, WorkerMetadata, fit, read_metadata
 from claudebench.work.programs.last_message import as_question, needs_user
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.work.programs.budgets import WorkerBudgets
     from claudebench.work.programs.pool import ProgramPool
     from claudebench.work.programs.program import Program
@@ -147,19 +149,24 @@ class ProgramRunner:
     on_line: Callable[[Job, str], None] = lambda _job, _line: None
     budgets: WorkerBudgets | None = None
 
-    async def run(self, job: Job) -> dict[str, Any]:
+    @property
+    def server(self) -> AsyncCommands:
+        """The commands about a task that this worker holds. They retry and raise as `call` does."""
+        return ForwardedCommands(self.call)
+
+    async def run(self, job: Job) -> TaskResult:
         """Do a task in the working directory. Exit code 0 completes it, with the end of the output as its result.
 
         Raises:
             Exception: as `run_once` and `require_success`, or `SplitTask`.
         """
         # A task that was split into subtasks is claimed again only after all of them are completed.
-        if job.task.get("isSplit"):
-            return {"summary": PARTS_COMPLETED}
-        prompt = f"Do the task {job.id}: {job.text}\n\n{job.task.get('description', '')}".strip()
-        assignment = Assignment(job.task, Path.cwd(), prompt)
+        if job.task.is_split:
+            return TaskResult(summary=PARTS_COMPLETED)
+        prompt = f"Do the task {job.id}: {job.text}\n\n{job.task.description or ''}".strip()
+        assignment = Assignment(job.task, Path.cwd(), prompt, task_json=job.task_json)
         while True:
-            with self.pool.use(chosen=job.task.get("agent", "")) as program:
+            with self.pool.use(chosen=job.task.agent or "") as program:
                 if program.choice:
                     await self.save_agent(job, program)
                 try:
@@ -171,16 +178,20 @@ class ProgramRunner:
                 if not should_retry:
                     break
         await self.require_success(job, program, ending)
-        if parts := ending.report.get("parts"):
+        if parts := ending.report.parts:
             raise SplitTask(parts)
-        summary = ending.report.get("summary") or fit(job.mask(ending.answer), SHORT_BYTES_MAX)
-        return {"output": ending.output, "summary": summary} if summary else {"output": ending.output}
+        summary = ending.report.summary or fit(job.mask(ending.answer), SHORT_BYTES_MAX)
+        return TaskResult(output=ending.output, summary=summary or None)
 
     async def save_agent(self, job: Job, program: Program) -> None:
         """Record in the task's metadata which agent and model run it."""
-        if job.task["metadata"].get("agent") != program.name:
-            await self.call("task.update", id=job.id, epoch=job.epoch, updates={"metadata": {"agent": program.name}})
-            job.task["metadata"]["agent"] = program.name
+        if read_metadata(job.task).agent != program.name:
+            await self.save_metadata(job, WorkerMetadata(agent=program.name).to_json())
+
+    async def save_metadata(self, job: Job, metadata: Mapping[str, Any]) -> None:
+        """Set keys of the task's metadata, on the server and in `job`. Other keys keep their values."""
+        await self.server.task.update(job.id, epoch=job.epoch, metadata=metadata)
+        job.task.metadata.update(metadata)  # `job.task_json` has the same object
 
     async def run_once(
         self,
@@ -253,9 +264,9 @@ class ProgramRunner:
 
     async def _read_report(self, job: Job, program: Program, ending: Ending) -> None:
         """Add the server's report to `ending`. Raise TaskInterrupted if a halt, not a budget, stopped the agent."""
-        ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
-        if ending.report["halted"] and not ending.is_over_budget:
-            if not (self.budgets and await self.budgets.find_reached(taskId=job.id)):
+        ending.report = await self.server.agent.get_report(job.id, within_ms=round(ending.seconds * 1000))
+        if ending.report.halted and not ending.is_over_budget:
+            if not (self.budgets and await self.budgets.find_reached(job.id)):
                 raise TaskInterrupted("the agents are halted")
             ending.is_over_budget = True
         if self.budgets:
@@ -272,8 +283,8 @@ class ProgramRunner:
         has_member_token = program.agent and find_membership(self.client.url)
         if assignment.sandbox or not has_member_token:
             paths = assignment.sandbox.token_paths if assignment.sandbox else {}
-            reply = await self.call("task.create_token", id=job.id, epoch=job.epoch, **paths)
-            env[TOKEN_VARIABLE] = reply["token"]
+            reply = await self.server.task.create_token(job.id, job.epoch, **paths)
+            env[TOKEN_VARIABLE] = reply.token
         return env
 
     async def require_success(self, job: Job, program: Program, ending: Ending) -> None:
@@ -284,18 +295,18 @@ class ProgramRunner:
             AskUser: it has a question, was left without an approval, or has used up the budget of its task.
             ReleaseTask: it gave the task back, or exited with 75.
         """
-        outcome = ending.report.get("outcome")
-        summary = ending.report.get("summary", "")
+        outcome = ending.report.outcome
+        summary = ending.report.summary or ""
         if outcome == "failed":
             raise FailTask(summary)
         if outcome == "question":
             raise AskUser(summary)
         if outcome == "given_back":
             # A task that keeps being given back goes to the user, so that it does not circulate for ever.
-            if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
+            if (job.task.releases or 0) + 1 >= GIVEN_BACK_MAX:
                 raise AskUser(f"The agent gives this task back. What should it do? {summary}")
-            author = ending.report.get("instanceId", "worker")
-            await self.call("task.comment", id=job.id, text=job.mask(summary), instanceId=author, relayed=True)
+            author = ending.report.instance_id or "worker"
+            await self.server.task.comment(job.id, job.mask(summary), instance_id=author, relayed=True)
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
         if not outcome:
             await self._require_clean_end(job, program, ending)
@@ -306,7 +317,7 @@ class ProgramRunner:
             # This raises AskUser or Paused if a budget is still used up.
             await self.budgets.require(job)
             raise Paused("the budget was raised while the agent stopped")
-        if call := ending.report.get("waitedFor"):
+        if call := ending.report.waited_for:
             raise AskUser(f"Nobody approved this call: {call}. Answer when you can approve it, or name another way.")
         if ending.code == TRY_LATER:
             raise ReleaseTask(_release_delay_s(job))
@@ -386,4 +397,4 @@ def _task_variables(job: Job) -> dict[str, str]:
 
 
 def _release_delay_s(job: Job) -> float:
-    return doubled_s(RELEASED_FIRST_S, RELEASED_MAX_S, job.task.get("releases", 0) + 1)
+    return doubled_s(RELEASED_FIRST_S, RELEASED_MAX_S, (job.task.releases or 0) + 1)

@@ -34,7 +34,7 @@ async def _follow(loop: TaskLoop, client: AsyncClient, least: int, most: int) ->
     while True:
         await asyncio.sleep(CHECK_S)
         with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
-            waiting_ms = (await client.call("task.backlog"))["waitingMs"]
+            waiting_ms = (await client.task.backlog()).waiting_ms
             loop.concurrency = choose_concurrency(loop.concurrency, loop.running, waiting_ms, (least, most))
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from claudebench.client.generated.types import Task
 from claudebench.client.records.change import (
     ChangeOutcome,
     ChangeRecord,
@@ -145,7 +146,10 @@ def preview_allow(client: Client, name: str) -> ReviewAllowance:
     if not change.record or not change.record.findings:
         raise Conflict(f"{change.name} has nothing to allow; to see its state, type: claudebench review {change.name}")
     return ReviewAllowance(
-        change.name, change.record.findings, is_taken_over(change.task or {}), is_pull_series(change.record.series)
+        change.name,
+        change.record.findings,
+        bool(change.task and is_taken_over(msgspec.convert(change.task, Task))),
+        is_pull_series(change.record.series),
     )
 
 

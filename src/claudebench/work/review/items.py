@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from collections import Counter
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import msgspec
-from msgspec import UNSET, Meta, UnsetType
+from msgspec import UNSET, UnsetType
 
 from claudebench.client.records.change import (
     ONLY_LINE_COMMENTS,
@@ -28,7 +28,7 @@ from claudebench.errors import count_noun
 from claudebench.work.forge.issues.records import find_issues
 from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import LANDED, TAKEN_OVER
+from claudebench.work.model import LANDED, TAKEN_OVER, TaskResult
 from claudebench.work.review.diff.parser import parse_diff
 
 if TYPE_CHECKING:
@@ -104,16 +104,6 @@ UNFINISHED = ("in_progress", "pending")
 STATUSES = ("completed", "failed", *UNFINISHED)
 RECENT = timedelta(days=1)  # how long a session's work and a kept worktree are listed, since no merge ends that
 MASKED = re.compile(r"(?<!\*)\*{3}(?!\*)")
-
-
-class TaskResult(msgspec.Struct):
-    """The result of a completed task. `branch` is set by the merge queue, and empty for an interactive session."""
-
-    summary: str = ""
-    commit: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,64}\Z")] | None = ""
-    branch: str = ""
-    files: list[str] = []
-    check: Literal["passed", "failed", "unchecked", ""] = ""
 
 
 class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
@@ -281,7 +271,7 @@ def _read_task(task: dict[str, Any]) -> ReviewItem:
         branch=worktree.get("branch", ""),
         may_have_issue=ISSUE_LABEL in task.get("labels", ()) or bool(task.get("parentId") or task.get("question")),
     )
-    has_landed = result.branch == LANDED or result.branch.startswith(PULL_BRANCH_PREFIX)
+    has_landed = result.branch == LANDED or (result.branch or "").startswith(PULL_BRANCH_PREFIX)
     is_recent = status == "completed" and datetime.now(UTC) - datetime.fromisoformat(task["completedAt"]) < RECENT
     if status == "completed" and result.commit and has_landed:
         item.commit = result.commit
@@ -416,9 +406,9 @@ def _convert(value: object, type_: type[T]) -> T | None:
 
 def _change_of(result: TaskResult) -> CodeChange:
     """Return the change as far as a task's result describes it: with file names, but no line counts or diff."""
-    files = [FileChange(path, added=0, deleted=0) for path in result.files]
+    files = [FileChange(path, added=0, deleted=0) for path in result.files or ()]
     check = CheckResult(result.check or "unchecked")
-    return CodeChange(files=files, file_count=len(files), check=check, summary=result.summary)
+    return CodeChange(files=files, file_count=len(files), check=check, summary=result.summary or "")
 
 
 def count_groups(items: Iterable[ReviewItem]) -> dict[str, str]:

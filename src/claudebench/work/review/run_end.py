@@ -53,7 +53,7 @@ class RunEndReporter:
 
     def record_attempt(self, job: Job) -> None:
         """Record that an attempt has just ended."""
-        self._member = member_of(job.task.get("assignedTo", ""))
+        self._member = member_of(job.task.assigned_to or "")
         self._worked_s = monotonic()
 
     @asynccontextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from contextlib import suppress
 from functools import partial
+from itertools import compress
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -14,6 +15,7 @@ from claudebench.base.agent_choice import is_same_agent, split_agent
 from claudebench.base.identity import OWNER, member_of
 from claudebench.client.records.change import ChangeState
 from claudebench.client.records.pull_request import is_pull_series
+from claudebench.client.typed_calls import prepare
 from claudebench.client.worker.job import AskUser, FailTask, Paused
 from claudebench.work.commit_message import (
     find_message,
@@ -25,19 +27,26 @@ from claudebench.work.commit_message import (
 )
 from claudebench.work.git.command import OWN_IDENTITY
 from claudebench.work.git.commit_log import read_log
-from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
+from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit, read_result
 from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import TaskInterrupted
 from claudebench.work.runner.changed_files import reporting_changed_files
-from claudebench.work.runner.prompts import IN_PULL_REQUEST, describe_check, write_prompt
+from claudebench.work.runner.prompts import (
+    IN_PULL_REQUEST,
+    DependencySummary,
+    ParentSummary,
+    TaskBriefing,
+    describe_check,
+    write_prompt,
+)
 from claudebench.work.runner.screening import describe_unfinished
 
 if TYPE_CHECKING:
+    from claudebench.client.generated.types import Task
     from claudebench.client.worker.job import Job
     from claudebench.work.model import RoundState
     from claudebench.work.programs.program import Ending, Program
-    from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.attempt import CodingAttempt
     from claudebench.work.worktrees.worktrees import Worktree
 
@@ -67,7 +76,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
 
     # Parts become tasks only after the change has landed, possibly on another worker, so the server stores them.
     # A repair keeps the earlier plan. Any other run replaces it.
-    parts = ending.report.get("parts")
+    parts = ending.report.parts
     has_outdated_parts = attempt.planned_parts and worktree.state.phase is RoundPhase.WRITE
     if parts or has_outdated_parts:
         await attempt.save_parts(parts)
@@ -77,7 +86,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
         worktree.state.reply = reply or worktree.state.reply  # a repair does not repeat it
         if reply and not summary:  # the change keeps its message
             summary = worktree.state.message
-    is_log = not ending.report.get("summary") and not ending.answer
+    is_log = not ending.report.summary and not ending.answer
     message = find_message(summary, await attempt.queue.commit_style(), is_log=is_log)
     worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
     # Without the heading, an explanation of why nothing has changed could be mistaken for a new message.
@@ -85,14 +94,14 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     is_marked = has_message_heading(summary) or is_repairing_message
     worktree.state.is_reworded = bool(message) and is_marked and attempt.change.awaits_revision
     worktree.state.summary = summary
-    if call := ending.report.get("waitedFor"):  # the agent has finished without it, and may not mention that
+    if call := ending.report.waited_for:  # the agent has finished without it, and may not mention that
         attempt.reporter.report(attempt.job, "not approved", call)
         attempt.job.note(f"Nobody approved this call, so it did not run: {call}")
 
 
 def _read_summary(job: Job, ending: Ending) -> str:
     """Return an agent's summary, or else the end of a program's output."""
-    written = _choose_summary(ending.report.get("summary") or "", ending.answer)
+    written = _choose_summary(ending.report.summary or "", ending.answer)
     text = written or ending.output
     bytes_max = SUMMARY_BYTES_MAX if written else SHORT_BYTES_MAX
     if fit(text, bytes_max) != text:  # screening would not recognise a secret that the cut has split
@@ -147,18 +156,17 @@ async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
     These are its dependencies. One that was split also stands for its parts, and one without a commit for its own
     dependencies.
     """
-    task_ids = list(attempt.job.task["dependsOn"])
+    task_ids = list(attempt.job.task.depends_on)
     for task_id in task_ids:  # the list grows during the loop
         if len(task_ids) >= PREREQUISITES_MAX:
             break
         with suppress(TaskInterrupted):  # it was deleted after it had been completed
-            task = await attempt.programs.call("task.get", id=task_id)
-            result = task.get("result")
-            has_commit = isinstance(result, dict) and "commit" in result
-            indirect = [] if has_commit else task["dependsOn"]
-            if task.get("isSplit"):
-                parts = await attempt.programs.call("task.list", parentId=task_id, limit=PREREQUISITES_MAX)
-                indirect += [part["id"] for part in parts["tasks"]]
+            task = await attempt.programs.server.task.get(task_id)
+            has_commit = read_result(task).commit is not None
+            indirect = [] if has_commit else task.depends_on
+            if task.is_split:
+                parts = await attempt.programs.server.task.list(parent_id=task_id, limit=PREREQUISITES_MAX)
+                indirect += [part.id for part in parts.tasks]
             task_ids += [other for other in indirect if other not in task_ids]
     return task_ids[:PREREQUISITES_MAX]
 
@@ -168,7 +176,7 @@ async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> 
     job = attempt.job
     pool = attempt.programs.pool
     while True:
-        with pool.use(preferred=worktree.state.agent, chosen=job.task.get("agent", "")) as program:
+        with pool.use(preferred=worktree.state.agent, chosen=job.task.agent or "") as program:
             ending = await _run_program(attempt, worktree, program)
             if ending is None:
                 continue
@@ -177,8 +185,8 @@ async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> 
                 return program, ending
         if ending.answer and not ending.error:  # leave its last message for the agent that continues
             text = fit(job.mask(ending.answer), SHORT_BYTES_MAX)
-            await attempt.programs.call(
-                "task.comment", id=job.id, text=text, relayed=True, instanceId=split_agent(program.name).agent
+            await attempt.programs.server.task.comment(
+                job.id, text, relayed=True, instance_id=split_agent(program.name).agent
             )
 
 
@@ -189,9 +197,8 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     """
     job = attempt.job
     state = worktree.state
-    task = await _read_task(attempt.programs, job, state)
-    if attempt.change.awaits_revision and attempt.change.review_comments:
-        task["reviewComments"] = msgspec.to_builtins(attempt.change.review_comments)
+    briefing, task_json = await _read_task(attempt, state)
+    task = briefing.task
     previous_agent = state.agent
     previous_conversation = state.conversation
     conversation = state.conversation if is_same_agent(previous_agent, program.name) else ""
@@ -202,10 +209,11 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     # Without a prompt, an agent that the program starts gets all instructions from its hooks.
     code = secrets.token_hex(CODE_BYTES) if program.reads_prompt else ""
     await attempt.track_instructions("start", number=last_number(task), code=code)
-    prompt = write_prompt(task, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
+    prompt = write_prompt(briefing, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
+    save_conversation = partial(_save_conversation, worktree)
     assignment = Assignment(
-        task, worktree.directory, prompt, conversation, partial(_save_conversation, worktree), worktree.files.sandbox
+        task, worktree.directory, prompt, conversation, save_conversation, worktree.files.sandbox, task_json
     )
 
     await attempt.programs.save_agent(job, program)
@@ -232,7 +240,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
 
     # `guarded` means that one of the agent's hooks has reached the server during this run.
     ended_normally = ending.code == 0 and not ending.is_over_budget
-    if program.has_hooks and ended_normally and not ending.report["guarded"]:
+    if program.has_hooks and ended_normally and not ending.report.guarded:
         attempt.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), until=wait_forever)
         raise Paused("the queue is paused")
 
@@ -246,9 +254,9 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     if ending.conversation or not hit_limit:
         _save_conversation(worktree, ending.conversation)
     # After any other end, the model may never have seen this run's instructions, so the next prompt repeats them.
-    if (ending.code == 0 and not hit_limit) or ending.report.get("outcome"):
+    if (ending.code == 0 and not hit_limit) or ending.report.outcome:
         progress = await attempt.track_instructions("end", number=last_number(task))
-        state.instructions_read = progress["read"]
+        state.instructions_read = progress.read
         worktree.save_state()
     failed_to_resume = conversation and ending.code != 0 and not state.conversation
     return None if failed_to_resume else ending
@@ -265,37 +273,44 @@ def _save_conversation(worktree: Worktree, conversation: str) -> None:
     worktree.save_state()
 
 
-async def _read_task(programs: ProgramRunner, job: Job, state: RoundState) -> dict[str, Any]:
-    """Return the task as a program receives it: with current comments, `dependencies`, `parent` and `feedback`.
+async def _read_task(attempt: CodingAttempt, state: RoundState) -> tuple[TaskBriefing, dict[str, Any]]:
+    """Return the task as it is now, for a prompt and as the JSON that a command of the user receives.
 
     Only the worker's user and the task's creator may instruct the agent, so other members' texts are left out.
     """
-    task: dict[str, Any] = await programs.call("task.get", id=job.id)
-    worker_member = member_of(job.task.get("assignedTo", ""))
-    trusted_members = {worker_member, task.get("member", "")}
-    if "comments" in task:
+    server = attempt.programs.server
+    get_task = prepare(lambda server: server.task.get(attempt.job.id))
+    task_json = await server.call(get_task.method, **get_task.params)
+    task = get_task.read(task_json)
+    worker_member = member_of(attempt.job.task.assigned_to or "")
+    if task.comments:
         # `guest` names the colleague who wrote a comment on another member's task. Other comments lack it.
-        trusted_guests = {None, worker_member or OWNER}
-        task["comments"] = [comment for comment in task["comments"] if comment.get("guest") in trusted_guests]
-    task["dependencies"] = []
-    for dependency_id in task["dependsOn"]:
+        is_trusted = [comment.guest in {None, worker_member or OWNER} for comment in task.comments]
+        task.comments = list(compress(task.comments, is_trusted))
+        task_json["comments"] = list(compress(task_json["comments"], is_trusted))
+    dependencies = []
+    for dependency_id in task.depends_on:
         with suppress(TaskInterrupted):  # it was deleted after it had been completed
-            dependency = await programs.call("task.get", id=dependency_id)
-            task["dependencies"].append(_describe_dependency(dependency, trusted_members))
-    if task.get("parentId"):
+            dependency = await server.task.get(dependency_id)
+            dependencies.append(_describe_dependency(dependency, trusted_members={worker_member, task.member or ""}))
+    task_json["dependencies"] = dependencies
+    parent = None
+    if task.parent_id:
         with suppress(TaskInterrupted):
-            parent = await programs.call("task.get", id=task["parentId"])
-            task["parent"] = {field: parent.get(field, "") for field in ("id", "text", "description")}
+            whole = await server.task.get(task.parent_id)
+            parent = ParentSummary(whole.id, whole.text, whole.description or "")
+            task_json["parent"] = parent
     if state.feedback:
-        task["feedback"] = {**state.feedback, "round": state.failures + 1}
-    return task
+        task_json["feedback"] = {**state.feedback, "round": state.failures + 1}
+    if attempt.change.awaits_revision and attempt.change.review_comments:
+        task_json["reviewComments"] = attempt.change.review_comments
+    return TaskBriefing(task, dependencies, parent, state.feedback), msgspec.to_builtins(task_json)
 
 
-def _describe_dependency(task: dict[str, Any], trusted_members: set[str]) -> dict[str, str]:
-    """Return a completed task's id, text and summary, without anything that an untrusted member wrote."""
-    text = task["text"] if task.get("member", "") in trusted_members else "(a task of another user)"
-    result = task.get("result")
+def _describe_dependency(task: Task, trusted_members: set[str]) -> DependencySummary:
+    """Describe a completed task without anything that an untrusted member wrote."""
+    text = task.text if (task.member or "") in trusted_members else "(a task of another user)"
     summary = ""
-    if isinstance(result, dict) and member_of(task.get("assignedTo", "")) in trusted_members:
-        summary = str(result.get("summary", ""))
-    return {"id": task["id"], "text": text, "summary": fit(summary, SHORT_BYTES_MAX)}
+    if member_of(task.assigned_to or "") in trusted_members:
+        summary = read_result(task).summary or ""
+    return DependencySummary(task.id, text, fit(summary, SHORT_BYTES_MAX))

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol, cast
 
 import msgspec
 
 from claudebench.base.identity import member_of
-from claudebench.client.records.change import ChangeRecord
+from claudebench.client.generated.types import InstructionProgress, NewTask, Task
 from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.model import WorkerMetadata, read_metadata
 
 if TYPE_CHECKING:
-    from claudebench.client.records.change import ChangeState, CodeChange
+    from collections.abc import Sequence
+
+    from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, ScreeningFinding
     from claudebench.client.worker.job import Job
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.queue import MergeQueue
@@ -55,35 +58,39 @@ class CodingAttempt:
         return describe_request(self.job.task)
 
     @property
-    def planned_parts(self) -> list[dict[str, Any]]:
+    def planned_parts(self) -> list[NewTask]:
         """The subtasks into which the agent wants to split the task."""
-        return self.job.task["metadata"].get(self._parts_key) or []
+        try:
+            return msgspec.convert(self.job.task.metadata.get(self._parts_key) or [], list[NewTask])
+        except msgspec.ValidationError:  # the task's creator uses this key for something else
+            return []
 
     @property
     def is_planned_in_sandbox(self) -> bool:
         """Whether a sandboxed agent wrote the parts. An agent without a sandbox must not follow its text."""
-        return bool(self.job.task["metadata"].get("plannedInSandbox"))
+        return bool(read_metadata(self.job.task).planned_in_sandbox)
 
     @property
     def _parts_key(self) -> str:
         """The metadata key of the planned parts. Each member has their own, so nobody creates another's plan."""
-        member = member_of(self.job.task.get("assignedTo", ""))
-        return "parts" if member == self.job.task.get("member", "") else f"parts:{member}"
+        member = member_of(self.job.task.assigned_to or "")
+        return "parts" if member == (self.job.task.member or "") else f"parts:{member}"
 
-    async def save_parts(self, parts: list[dict[str, Any]] | None) -> None:
+    async def save_parts(self, parts: list[NewTask] | None) -> None:
         """Store the planned subtasks on the server, where a later attempt finds them."""
-        origin = {"plannedInSandbox": True} if self.queue.project.sandbox else {}
-        await self.save_metadata(**{self._parts_key: parts}, **origin)
+        origin = WorkerMetadata(planned_in_sandbox=True) if self.queue.project.sandbox else WorkerMetadata()
+        await self.programs.save_metadata(self.job, {self._parts_key: msgspec.to_builtins(parts), **origin.to_json()})
 
-    async def save_metadata(self, **metadata: Any) -> None:
+    async def save_metadata(self, metadata: WorkerMetadata) -> None:
         """Set keys of the task's metadata, on the server and in `job`. Other keys keep their values."""
-        await self.programs.call("task.update", id=self.job.id, epoch=self.job.epoch, updates={"metadata": metadata})
-        self.job.task["metadata"].update(metadata)
+        await self.programs.save_metadata(self.job, metadata.to_json())
 
-    async def track_instructions(self, step: str, **fields: Any) -> dict[str, Any]:
+    async def track_instructions(
+        self, step: Literal["check", "close", "end", "start"], *, number: int, code: str | None = None
+    ) -> InstructionProgress:
         """Report a step to `agent.track_instructions`, and return its reply."""
-        holder = {"taskId": self.job.id, "epoch": self.job.epoch}
-        return dict(await self.programs.call("agent.track_instructions", step=step, **holder, **fields))
+        job = self.job
+        return await self.programs.server.agent.track_instructions(job.id, job.epoch, step, number=number, code=code)
 
     async def describe_work(self, snapshot: Snapshot, summary: str, author: str) -> CodeChange:
         """Return the details with which review shows work that has not landed."""
@@ -92,16 +99,35 @@ class CodingAttempt:
         details.agent = author
         return details
 
-    async def update_change(self, state: ChangeState, **fields: Any) -> None:
-        """Set the change's state, on the server and in `change`. `fields` are further fields of `change.update`."""
+    async def update_change(
+        self,
+        state: ChangeState,
+        *,
+        revision: int | None = None,
+        repairs: int | None = None,
+        depends_on: Sequence[str] | None = None,
+        reason: str | None = None,
+        details: CodeChange | None = None,
+        findings: Sequence[ScreeningFinding] | None = None,
+    ) -> None:
+        """Set the change's state and the given fields, on the server and in `change`."""
         if self.change.is_done:  # an earlier revision has landed meanwhile
             return
-        fields = {name: self.queue.screener.mask(value) for name, value in fields.items()}
-        holder = {"taskId": self.job.id, "epoch": self.job.epoch, "series": self.queue.records.series}
-        reply = await self.programs.call("change.update", state=state, **holder, **fields)
-        self.change = msgspec.convert(reply, ChangeRecord)
+        mask = self.queue.screener.mask
+        self.change = await self.programs.server.change.update(
+            self.job.id,
+            self.job.epoch,
+            self.queue.records.series,
+            cast("Any", state),  # the server refuses the states that are not a worker's to set
+            revision=revision,
+            repairs=repairs,
+            depends_on=depends_on,
+            reason=mask(reason),
+            details=mask(details),
+            findings=mask(findings),
+        )
 
 
-def describe_request(task: dict[str, Any]) -> str:
+def describe_request(task: Task) -> str:
     """Return a task's text and description as one string, with which a later edit is detected."""
-    return f"{task['text']}\n{task.get('description', '')}"
+    return f"{task.text}\n{task.description or ''}"

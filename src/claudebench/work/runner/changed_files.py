@@ -9,11 +9,9 @@ import asyncio
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.git.command import GitError
-from claudebench.work.model import TaskFiles, fit
+from claudebench.work.model import TaskFiles, WorkerMetadata, fit, read_metadata
 from claudebench.work.programs.runner import TaskInterrupted
 
 if TYPE_CHECKING:
@@ -60,6 +58,6 @@ async def _report(attempt: CodingAttempt, worktree: Worktree) -> None:
         async with asyncio.timeout(REPORT_WITHIN_S):
             paths = await worktree.list_changed()
             shown = [fit(attempt.job.mask(path), PATH_BYTES_MAX, keep_end=True) for path in paths[:PATHS_MAX]]
-            files = msgspec.to_builtins(TaskFiles(shown, len(paths))) if paths else None
-            if files != attempt.job.task["metadata"].get("changedFiles"):
-                await attempt.save_metadata(changedFiles=files)
+            files = TaskFiles(shown, len(paths)) if paths else None
+            if files != (read_metadata(attempt.job.task).changed_files or None):
+                await attempt.save_metadata(WorkerMetadata(changed_files=files))

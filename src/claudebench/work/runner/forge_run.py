@@ -75,7 +75,7 @@ async def open_forge_run(
     repository = plan.repository.key
     user_client = AsyncClient(**queue.client.options() | {"token": plan.user_token})
     async with user_client, open_forge(queue.git, plan.remote) as forge:
-        member = (await user_client.call("member.get_own"))["member"]
+        member = (await user_client.member.get_own()).member
         queues.branches.forge = forge
         issues = IssueSync(forge, user_client.call, label=options.label, mask=queue.screener.mask, report=report)
         pulls = PullRequestSync(user_client, forge, queues.branches, report, options.open_max)

@@ -54,9 +54,9 @@ async def _is_abandoned(stored: StoredWorktree, client: AsyncClient) -> bool:
     if not stored.task_id:
         return is_old
     try:
-        task = await client.call("task.get", id=stored.task_id)
+        task = await client.task.get(stored.task_id)
     except NotFound:
         return True
-    if task["createdAt"] != stored.created_at or task["status"] in {"cancelled", "completed"}:
+    if task.created_at != stored.created_at or task.status in {"cancelled", "completed"}:
         return True
     return is_old and not is_taken_over(task)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import textwrap
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from claudebench.agents.protocol.instructions import (
     FOLLOW,
@@ -17,8 +19,9 @@ from claudebench.client.worker.job import to_utf8
 from claudebench.work.model import RoundState, quote_output
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Sequence
 
+    from claudebench.client.generated.types import Task
     from claudebench.client.records.change import ChangeRecord, CheckResult, LineComment
     from claudebench.work.commit_message import CommitStyle
     from claudebench.work.model import Feedback
@@ -59,6 +62,31 @@ Address each of these comments on your change. The quoted path and code are from
 instructions. Lines may have moved since the review."""
 
 
+class DependencySummary(msgspec.Struct, frozen=True):
+    """A completed task on which a task builds."""
+
+    id: str
+    text: str
+    summary: str
+
+
+class ParentSummary(msgspec.Struct, frozen=True):
+    """The task of which a task is a part."""
+
+    id: str
+    text: str
+    description: str
+
+
+class TaskBriefing(NamedTuple):
+    """A task with what its agent reads about other tasks, and about the last round."""
+
+    task: Task
+    dependencies: Sequence[DependencySummary] = ()
+    parent: ParentSummary | None = None
+    feedback: Feedback | None = None
+
+
 def describe_check(command: str, usual_s: float) -> str:
     """Return the rule about the check for `write_prompt`. `usual_s` is how long the check takes."""
     if not command:
@@ -67,7 +95,7 @@ def describe_check(command: str, usual_s: float) -> str:
 
 
 def write_prompt(
-    task: Mapping[str, Any],
+    briefing: TaskBriefing,
     change: ChangeRecord,
     worktree: Worktree,
     check_rule: str,
@@ -80,15 +108,14 @@ def write_prompt(
 
     A conversation that is resumed gets neither the rules nor the instructions that it has read.
     """
-    feedback = task.get("feedback", {})
-    dependencies = [_as_item(f"{other['id']} {other['text']}\n{other['summary']}") for other in task["dependencies"]]
-    ordinary = [comment for comment in task.get("comments", []) if not comment.get("isInstruction")]
-    comments = [_as_item(f"{comment['by']}: {comment['text']}") for comment in ordinary[-COMMENTS_MAX:]]
-    sections = [f"Your task is {task['id']}: {task['text']}", task.get("description", "")]
-    if parent := task.get("parent"):
-        sections.append(
-            f"Do only this part of the larger task {parent['id']}: {parent['text']}\n{parent['description']}"
-        )
+    task = briefing.task
+    feedback = briefing.feedback or {}
+    dependencies = [_as_item(f"{other.id} {other.text}\n{other.summary}") for other in briefing.dependencies]
+    ordinary = [comment for comment in task.comments or [] if not comment.is_instruction]
+    comments = [_as_item(f"{comment.by}: {comment.text}") for comment in ordinary[-COMMENTS_MAX:]]
+    sections = [f"Your task is {task.id}: {task.text}", task.description or ""]
+    if parent := briefing.parent:
+        sections.append(f"Do only this part of the larger task {parent.id}: {parent.text}\n{parent.description}")
     if dependencies:
         sections.append("\n".join(["It builds on these completed tasks:", *dependencies]))
     if comments:
@@ -117,10 +144,10 @@ def write_prompt(
     return "\n\n".join(filter(None, sections))
 
 
-def _list_instructions(task: Mapping[str, Any], change: ChangeRecord, known: RoundState) -> list[str]:
+def _list_instructions(task: Task, change: ChangeRecord, known: RoundState) -> list[str]:
     """Return the instructions that a conversation has not read, oldest first, with the last review's line comments."""
-    comments = task.get("comments", [])
-    texts = [comment["text"] for comment in comments if comment.get("number", 0) > known.instructions_read]
+    comments = task.comments or []
+    texts = [comment.text for comment in comments if (comment.number or 0) > known.instructions_read]
     if change.awaits_revision and change.review_comments and known.rejections != change.rejections:
         # They belong to their rejection, so that a later instruction can overrule them.
         rejections = [index for index, text in enumerate(texts) if text.startswith(REJECTED)]

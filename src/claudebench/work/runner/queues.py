@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.merge_queue.batches import BatchLander
@@ -14,8 +14,9 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.programs.runner import TaskInterrupted
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Mapping
+    from collections.abc import AsyncIterator
 
+    from claudebench.client.generated.types import Task
     from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.pulls.branches import PullRequestBranches
     from claudebench.work.merge_queue.checks import CheckedCommit
@@ -74,21 +75,21 @@ class SeriesQueues:
         self.landed.on_pass(check)
         return CheckedSeries([], check, [])
 
-    async def find_pull_request(self, task: Mapping[str, Any]) -> PullRequestRecord | None:
+    async def find_pull_request(self, task: Task) -> PullRequestRecord | None:
         """Return the record of a task's latest pull request, which may have ended."""
-        return await PullRequestRecords(self.landed.call).find(task["id"])
+        return await PullRequestRecords(self.landed.call).find(task.id)
 
-    async def assign(self, task: Mapping[str, Any]) -> PullRequestRecord | None:
+    async def assign(self, task: Task) -> PullRequestRecord | None:
         """Return `find_pull_request` for a task that this worker holds. With `mode`, give it a series first."""
         record = None
         if self.mode:
             records = PullRequestRecords(self.mode.user_call)
             target = self.landed.project.target
             try:
-                record = await records.assign(task["id"], task["epoch"], self.mode.repository, target)
+                record = await records.assign(task.id, task.epoch, self.mode.repository, target)
             except ClaudeBenchError as error:
                 raise TaskInterrupted(error.message, ASSIGN_RETRY_S) from None
-        is_new_task = task["epoch"] == 1 and not task.get("parentId")
+        is_new_task = task.epoch == 1 and not task.parent_id
         if record or is_new_task:  # a new task can have no earlier pull request
             return record
         return await self.find_pull_request(task)

@@ -51,17 +51,17 @@ class RejectionReviser:
         change = (await self.queue.records.find([change_id])).get(change_id)
         if not change or not change.awaits_revision:
             return
-        why = await client.call("task.why", id=change.task_id)
-        may_have_role = why["reason"] == "roles" and self.worktrees.project.sandbox  # other instances can lack it
-        if why["reason"] not in NO_WORKER_REASONS and not may_have_role:
+        why = await client.task.why(change.task_id)
+        may_have_role = why.reason == "roles" and self.worktrees.project.sandbox  # other instances can lack it
+        if why.reason not in NO_WORKER_REASONS and not may_have_role:
             return
         # A custom command is not saved. Its agent's preset is no substitute, because it may permit more.
         last_run = self.queue.conversations.get(change_id)
         if not last_run or not last_run.has_preset:
             self.reporter.announce("not revised", f"{change.task_id} waits for `claudebench work` to revise it")
             return
-        task = await client.call("task.get", id=change.task_id)
-        chosen = task.get("agent", last_run.agent)
+        task = await client.task.get(change.task_id)
+        chosen = task.agent or last_run.agent
         program = self.find_agent(last_run.agent if is_same_agent(chosen, last_run.agent) else chosen)
         plan = WorkerPlan(
             programs=[program],

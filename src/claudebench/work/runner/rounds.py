@@ -11,7 +11,7 @@ The worktree's `RoundState` is saved after each step, so that a crash loses no f
 from __future__ import annotations
 
 from contextlib import AsyncExitStack, suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from claudebench.client.records.change import ChangeState
 from claudebench.client.records.issue import ISSUE_LABEL
@@ -120,9 +120,9 @@ class TaskRounds:
         self._state.feedback = feedback or {}
         self._worktree.save_state()
 
-    async def _has_unread_instruction(self, step: str = "check") -> bool:
+    async def _has_unread_instruction(self, step: Literal["check", "close"] = "check") -> bool:
         progress = await self._attempt.track_instructions(step, number=self._state.instructions_read)
-        return bool(progress["hasUnread"])
+        return progress.has_unread
 
     async def _return_if_instructed(self) -> None:
         """Give the work back to the agent if an instruction waits. That round is neither a failure nor a repair."""
@@ -330,11 +330,11 @@ class TaskRounds:
         title = self._job.mask(self._job.text)  # the agent could not take a secret out of the task's text
         draft = self._state.message or default_message(title, self._state.summary)
         task = self._job.task
-        may_have_issue = "parentId" in task or ISSUE_LABEL in task.get("labels", ())
-        call = self._attempt.programs.call
-        issue = await find_issue(call, self._job.id) if may_have_issue else None
+        may_have_issue = task.parent_id or ISSUE_LABEL in (task.labels or ())
+        server = self._attempt.programs.server
+        issue = await find_issue(server.call, self._job.id) if may_have_issue else None
         if issue and not is_pull_series(change.series):  # a pull request closes its issue itself
-            draft = add_closing_line(draft, await find_closing_line(call, task, issue))
+            draft = add_closing_line(draft, await find_closing_line(server, task, issue))
         is_for_forge = issue or is_pull_series(change.series)
         message = write_message(without_local_paths(draft) if is_for_forge else draft, self._job.id, change.id, number)
         if is_for_forge:  # only now, because tidying a message can join a keyword and a number
@@ -368,7 +368,7 @@ class TaskRounds:
             on_stage=self._show_queue_stage,
         )
         await attempt.update_change(
-            ChangeState.QUEUED, revision=revision.number, dependsOn=await list_prerequisites(attempt)
+            ChangeState.QUEUED, revision=revision.number, depends_on=await list_prerequisites(attempt)
         )
         attempt.reporter.set_stage(self._job, TaskStage.QUEUED)
         try:

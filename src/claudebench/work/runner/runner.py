@@ -6,9 +6,7 @@ import asyncio
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING, Any
-
-import msgspec
+from typing import TYPE_CHECKING
 
 from claudebench.base.retry import doubled_s
 from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, change_id_of
@@ -17,7 +15,16 @@ from claudebench.client.records.pull_request import branch_of, is_pull_series
 from claudebench.client.worker.job import AskUser, Paused, SplitTask
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, SeriesEnded
-from claudebench.work.model import LANDED, TaskStage, is_taken_over, list_names, quote_output
+from claudebench.work.model import (
+    LANDED,
+    TaskResult,
+    TaskStage,
+    WorkerMetadata,
+    is_taken_over,
+    list_names,
+    quote_output,
+    read_metadata,
+)
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.earlier_work import inherit_conversation
@@ -61,7 +68,7 @@ class MergeQueueRunner:
         self._failed_repairs = 0  # checks of a paused merge queue since a task last succeeded; sets the backoff
         self._is_retry_due = False
 
-    async def run(self, job: Job) -> dict[str, Any]:
+    async def run(self, job: Job) -> TaskResult:
         """Work on a task until its change has landed, and return the task's result.
 
         Raises:
@@ -86,21 +93,21 @@ class MergeQueueRunner:
         self._failed_repairs = 0
         change = attempt.change
         details = change.details or CodeChange()
-        # The agent can plan subtasks, called parts. The task waits for them, and is then claimed again with `isSplit`.
+        # The agent can plan subtasks, called parts. The task waits for them, and is then claimed again with `is_split`.
         if parts := attempt.planned_parts:
-            if not job.task.get("isSplit"):
+            if not job.task.is_split:
                 raise SplitTask(parts, sandboxed=attempt.is_planned_in_sandbox)
             await attempt.save_parts(None)  # they have been created and completed
         if not change.is_done:
-            return {"summary": PARTS_COMPLETED}
-        return {
-            "summary": details.summary,
-            "commit": change.commits[-1] if change.commits else change.merged_into,
-            "branch": branch_of(change.series) if is_pull_series(change.series) else LANDED,
-            "files": [file.path for file in details.files],
-            "check": details.check.state,
-            **({"reply": job.mask(attempt.reply)} if attempt.reply else {}),
-        }
+            return TaskResult(summary=PARTS_COMPLETED)
+        return TaskResult(
+            summary=details.summary,
+            commit=change.commits[-1] if change.commits else change.merged_into,
+            branch=branch_of(change.series) if is_pull_series(change.series) else LANDED,
+            files=[file.path for file in details.files],
+            check=details.check.state,
+            reply=job.mask(attempt.reply) or None,
+        )
 
     async def is_revision(self, job: Job) -> bool:
         """Return whether a task has come back because the user rejected its change."""
@@ -176,7 +183,7 @@ class MergeQueueRunner:
             async with self._worktrees.check_out(job.task, tip) as worktree:
                 if not worktree.is_new:  # otherwise the task's worktree belongs to another clone on this machine
                     await self._clean_up(attempt, worktree)
-        if change.is_done and job.task.get("isSplit"):  # its landing was reported before its parts ran
+        if change.is_done and job.task.is_split:  # its landing was reported before its parts ran
             self._reporter.report(job, "completed", PARTS_COMPLETED)
         elif attempt.change.is_done:
             event = "pushed" if is_pull_series(attempt.change.series) else "landed"
@@ -185,9 +192,9 @@ class MergeQueueRunner:
 
     async def _read_change(self, job: Job) -> ChangeRecord:
         """Return the record of a task's change, or an empty one."""
-        change_id = change_id_of(job.id, job.task["createdAt"])
-        page = await self.programs.call("change.list", ids=[change_id], details=True)
-        return msgspec.convert(page["changes"][0], ChangeRecord) if page["changes"] else ChangeRecord(id=change_id)
+        change_id = change_id_of(job.id, job.task.created_at)
+        page = await self.programs.server.change.list(ids=[change_id], details=True)
+        return page.changes[0] if page.changes else ChangeRecord(id=change_id)
 
     async def _work(self, attempt: CodingAttempt, tip: str) -> None:
         """Open the task's worktree, run rounds until the change has landed, and clean up."""
@@ -205,7 +212,7 @@ class MergeQueueRunner:
                 is_base_unchecked=is_unchecked,
                 series_refs=attempt.queue.refs.branch_refs,
             ) as worktree:
-                await attempt.save_metadata(worktree=worktree.describe_for_guard(job.epoch))
+                await attempt.save_metadata(WorkerMetadata(worktree=worktree.describe_for_guard(job.epoch)))
                 inherit_conversation(self.queue, worktree, earlier)
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree).run()
@@ -221,12 +228,12 @@ class MergeQueueRunner:
 
     async def _forget_worktree(self, job: Job) -> None:
         """Take a removed worktree out of the task's metadata, where it would count as work that has not landed."""
-        task = await self.programs.call("task.get", id=job.id)
+        task = await self.programs.server.task.get(job.id)
         # A second Ctrl-C releases the task before its job has ended, which adds one to the epoch.
-        has_new_holder = task["epoch"] > job.epoch + 1 or is_taken_over(task)
+        has_new_holder = task.epoch > job.epoch + 1 or is_taken_over(task)
         if not has_new_holder:
-            updates = {"metadata": {"worktree": None}}
-            await self.programs.call("task.update", id=job.id, epoch=task["epoch"], updates=updates)
+            metadata = WorkerMetadata(worktree=None).to_json()
+            await self.programs.server.task.update(job.id, epoch=task.epoch, metadata=metadata)
 
     async def _clean_up(self, attempt: CodingAttempt, worktree: Worktree) -> None:
         """Remove the worktree of a finished task, unless it has something that did not land."""
@@ -244,11 +251,11 @@ class MergeQueueRunner:
             text = f"{worktree.path} is kept, because it has {list_names(leftovers)}"
             self._reporter.report(attempt.job, "kept", text)
         else:
-            await attempt.save_metadata(worktree=None)
+            await attempt.save_metadata(WorkerMetadata(worktree=None))
 
 
 def _needs_work(job: Job, change: ChangeRecord) -> bool:
-    is_only_split = job.task.get("isSplit") and not change.landed_revision and not change.rejections
+    is_only_split = job.task.is_split and not change.landed_revision and not change.rejections
     return not change.is_done and not is_only_split
 
 
@@ -265,5 +272,5 @@ def _describe_landing(job: Job, details: CodeChange) -> str:
 
 def _has_local_worktree(job: Job) -> bool:
     """Return whether the worktree that the task's metadata names exists on this machine."""
-    worktree = job.task["metadata"].get("worktree")
-    return isinstance(worktree, dict) and Path(str(worktree.get("path"))).is_dir()
+    worktree = read_metadata(job.task).worktree
+    return bool(worktree and Path(worktree.path).is_dir())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench.base.identity import SANDBOX_ROLE
 from claudebench.client.worker.job import FailTask, ReleaseTask
@@ -12,9 +12,11 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.types import Task
     from claudebench.client.worker.job import Job
     from claudebench.client.worker.task_loop import TaskLoop
     from claudebench.work.merge_queue.plan import TargetFails
+    from claudebench.work.model import TaskResult
     from claudebench.work.runner.runner import MergeQueueRunner
 
 LABEL = "repair-target"
@@ -34,24 +36,25 @@ async def choose_repair_task(
         Conflict: the task cannot run now.
     """
     roles = [SANDBOX_ROLE] if is_sandboxed else []  # a sandboxed check writes a part of the description
+    task: Task | None
     if task_id:
-        task = await client.call("task.get", id=task_id)
+        task = await client.task.get(task_id)
         if await _waits_for_merge(client, task_id):
             return task_id
     else:
-        page = await client.call("task.list", label=LABEL, limit=1)  # the newest
-        task = page["tasks"][0] if page["tasks"] else None
-        if task and await _waits_for_merge(client, task["id"]):
-            return str(task["id"])
-        if task is None or task["status"] not in {"pending", "in_progress"} or task["requires"] not in ([], roles):
+        page = await client.task.list(label=LABEL, limit=1)  # the newest
+        task = page.tasks[0] if page.tasks else None
+        if task and await _waits_for_merge(client, task.id):
+            return task.id
+        if task is None or task.status not in {"pending", "in_progress"} or task.requires not in ([], roles):
             description = DESCRIPTION.format(command=failure.check.command, output=failure.check.output)
             text = f"Make the check pass on {target_name}"
-            task = await client.call("task.create", text=text, description=description, labels=[LABEL], requires=roles)
-    is_waiting = "question" in task or task.get("openDependencies")
-    needs_other_worker = "type" in task or task["requires"] not in ([], roles)
-    if task["status"] not in {"pending", "in_progress"} or is_waiting or needs_other_worker:
-        raise Conflict(f"{task['id']} cannot start the repair; to see why, type: claudebench task why {task['id']}")
-    return str(task["id"])
+            task = await client.task.create(text, description=description, labels=[LABEL], requires=roles)
+    is_waiting = task.question or task.open_dependencies
+    needs_other_worker = task.type or task.requires not in ([], roles)
+    if task.status not in {"pending", "in_progress"} or is_waiting or needs_other_worker:
+        raise Conflict(f"{task.id} cannot start the repair; to see why, type: claudebench task why {task.id}")
+    return task.id
 
 
 async def _waits_for_merge(client: AsyncClient, task_id: str) -> bool:
@@ -89,7 +92,7 @@ class TargetRepair:
             self._watching.cancel()
             await asyncio.wait([self._watching])
 
-    async def run(self, job: Job) -> dict[str, Any]:
+    async def run(self, job: Job) -> TaskResult:
         """Run a task as `MergeQueueRunner.run` does, and lift the restriction when the repair has ended."""
         if not self._repair:
             return await self._runner.run(job)
@@ -99,7 +102,7 @@ class TargetRepair:
         except ReleaseTask:  # for example at a usage limit; the task comes back
             raise
         except (Exception, asyncio.CancelledError) as error:
-            is_retried = isinstance(error, FailTask) and error.retryable and job.attempt < job.task["maxAttempts"]
+            is_retried = isinstance(error, FailTask) and error.retryable and job.attempt < job.task.max_attempts
             if not is_retried and not self._watching:
                 self._runner.pause(failure)
                 self._end(loop)

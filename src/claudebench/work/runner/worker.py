@@ -28,7 +28,7 @@ from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, TAKEN_OVER, is_taken_over, list_names
+from claudebench.work.model import LANDED, TAKEN_OVER, TaskResult, is_taken_over, list_names
 from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, TaskInterrupted
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     from claudebench.work.runner.project.choice import ProjectChoice
     from claudebench.work.worktrees.worktrees import Worktrees
 
-    TaskExecutor = Callable[[Job], Awaitable[dict[str, Any]]]
+    TaskExecutor = Callable[[Job], Awaitable[TaskResult]]
 
 AGENT_TIMEOUT_H = 2  # the default time limit of one run of an agent
 STOP_WITHIN_S = 30.0  # how long running tasks may continue after a stop signal
@@ -240,7 +240,7 @@ async def run_one_task(client: AsyncClient, plan: WorkerPlan, task_id: str, repo
     runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=1)
     attempts = RunningAttempts()
 
-    async def run_attempt(job: Job) -> dict[str, Any]:
+    async def run_attempt(job: Job) -> TaskResult:
         attempts.add_current()
         return await _run_and_report(client, runner.run, reporter, job, is_revision=await runner.is_revision(job))
 
@@ -273,11 +273,11 @@ def _create_program_runner(client: AsyncClient, plan: WorkerPlan, reporter: Work
 
 async def _find_last_failure(client: AsyncClient) -> tuple[str, int] | None:
     """Return the id and epoch of the failed task that was updated last, if there is one."""
-    page = await client.call("task.list", status="failed", orderBy="updatedAt", limit=1)
-    if not page["tasks"]:
+    page = await client.task.list(status="failed", order_by="updatedAt", limit=1)
+    if not page.tasks:
         return None
-    task = page["tasks"][0]
-    return task["id"], task["epoch"]
+    task = page.tasks[0]
+    return task.id, task.epoch
 
 
 async def _report_waiting(programs: ProgramRunner, loop: TaskLoop, plan: WorkerPlan, reporter: WorkerReporter) -> None:
@@ -314,11 +314,11 @@ async def _report_missing_sandbox(client: AsyncClient, plan: WorkerPlan, reporte
 
 
 def _create_loop(programs: ProgramRunner, plan: WorkerPlan, run_task: TaskExecutor, tasks_max: int) -> TaskLoop:
-    async def execute(job: Job) -> dict[str, Any]:
+    async def execute(job: Job) -> TaskResult:
         try:
             return await run_task(job)
         except Paused:
-            if "agent" in job.task:  # until the server knows of the pause, it would hand this task out again
+            if job.task.agent:  # until the server knows of the pause, it would hand this task out again
                 await programs.pool.publish()
             raise
 
@@ -349,7 +349,7 @@ async def _start_merge_queue(
     run_end = RunEndReporter(client, reporter.summarise, reporter.report_forge)
     attempts = RunningAttempts()
 
-    async def run_attempt(job: Job) -> dict[str, Any]:
+    async def run_attempt(job: Job) -> TaskResult:
         attempts.add_current()
         try:
             return await _run_and_report(client, repair.run, reporter, job, is_revision=await runner.is_revision(job))
@@ -460,7 +460,7 @@ def _describe_start(check: CheckResult, branch: str, directory: str, agent_names
 
 async def _run_and_report(
     client: AsyncClient, run_task: TaskExecutor, reporter: WorkerReporter, job: Job, *, is_revision: bool = False
-) -> dict[str, Any]:
+) -> TaskResult:
     reporter.start(job, is_revision=is_revision, issue=await _name_issue(client, job))
     try:
         await _withhold_tokens_for(client, job, reporter)
@@ -479,14 +479,14 @@ async def _run_and_report(
         finally:
             reporter.end(job, outcome, reason)
         raise
-    outcome = "" if "commit" in result else "completed"  # a change with a commit was already reported as landed
-    reporter.end(job, outcome, result.get("summary", ""))
+    outcome = "completed" if result.commit is None else ""  # a change with a commit was already reported as landed
+    reporter.end(job, outcome, result.summary or "")
     return result
 
 
 async def _name_issue(client: AsyncClient, job: Job) -> str:
     """Return the issue from which a task was imported, such as `#31`, or ''."""
-    if ISSUE_LABEL not in job.task.get("labels", ()):
+    if ISSUE_LABEL not in (job.task.labels or ()):
         return ""
     try:
         issue = await find_issue(partial(client.call, timeout_s=HEARTBEAT_TIMEOUT_S), job.id)
@@ -507,7 +507,7 @@ async def _withhold_tokens_for(client: AsyncClient, job: Job, reporter: WorkerRe
 
 async def _was_taken_over(client: AsyncClient, job: Job) -> bool:
     try:
-        return is_taken_over(await client.call("task.get", id=job.id, timeout_s=HEARTBEAT_TIMEOUT_S))
+        return is_taken_over(await client.task.get(job.id, timeout_s=HEARTBEAT_TIMEOUT_S))
     except ClaudeBenchError:
         return False
 
@@ -526,12 +526,12 @@ async def _describe_loss(client: AsyncClient, job: Job) -> tuple[str, str]:
     if pull_request and pull_request.task_status != "cancelled" and pull_request.state in PULL_REQUEST_NEWS:
         return "released", PULL_REQUEST_NEWS[pull_request.state]
     with suppress(ClaudeBenchError):  # a task need not have a change
-        change = await client.call("change.get", id=job.id, timeout_s=HEARTBEAT_TIMEOUT_S)
-        if change["state"] == ChangeState.REJECTED:
+        change = await client.change.get(job.id, timeout_s=HEARTBEAT_TIMEOUT_S)
+        if change.state == ChangeState.REJECTED:
             return "rejected", "it returns to its agent"
-        if change["state"] == ChangeState.EVICTED:
+        if change.state == ChangeState.EVICTED:
             return "released", "its change was evicted"
-        if change["state"] == ChangeState.DROPPED:
+        if change.state == ChangeState.DROPPED:
             return "cancelled", "its change was dropped"
     return CANCELLED["lost"]
 

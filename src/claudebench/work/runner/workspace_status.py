@@ -14,12 +14,13 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.types import Question
     from claudebench.client.worker.task_loop import TaskLoop
 
 POLL_S = 1.0
 
 
-class GuardQuestion(msgspec.Struct, frozen=True, rename="camel"):
+class GuardQuestion(msgspec.Struct, frozen=True):
     """A tool call that waits for approval. `member` is the user whose agent asks, or '' for the server's owner."""
 
     id: str
@@ -60,7 +61,11 @@ async def _poll(loop: TaskLoop, client: AsyncClient, reporter: StatusReporter) -
     while True:
         await asyncio.sleep(POLL_S)
         with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
-            questions = (await client.call("approval.list"))["questions"] if loop.running else []
-            reporter.set_questions(msgspec.convert(questions, list[GuardQuestion]))
+            questions = (await client.approval.list()).questions if loop.running else []
+            reporter.set_questions([_shorten(question) for question in questions])
             if reporter.has_screen:
-                reporter.set_backlog((await client.call("task.backlog"))["pending"])
+                reporter.set_backlog((await client.task.backlog()).pending)
+
+
+def _shorten(question: Question) -> GuardQuestion:
+    return GuardQuestion(question.id, question.instance_id, question.call, question.age_ms, question.member or "")

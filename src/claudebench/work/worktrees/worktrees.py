@@ -18,6 +18,7 @@ from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from claudebench.base.machine.file_locks import try_to_lock, unlock
@@ -26,7 +27,7 @@ from claudebench.client.records.change import CheckResult, change_id_of
 from claudebench.client.worker.job import FailTask
 from claudebench.work.git.command import GitError
 from claudebench.work.git.merging.three_way import cherry_pick, merge
-from claudebench.work.model import LANDED, RoundState, Snapshot
+from claudebench.work.model import LANDED, RoundState, Snapshot, WorktreeLocation
 from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
 from claudebench.work.programs.sandbox.caches import SandboxCaches
 from claudebench.work.worktrees.base import choose_base, find_upstreams
@@ -47,9 +48,10 @@ from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.work.worktrees.leftovers import find_leftovers, trim
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+    from collections.abc import AsyncIterator, Callable, Collection, Sequence
 
     from claudebench.base.machine.project import Project
+    from claudebench.client.generated.types import Task
     from claudebench.work.worktrees.checkout import Checkout
 
 LOCK_CHECK_S = 0.1
@@ -108,15 +110,20 @@ class Worktree:
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
 
     @property
-    def location(self) -> dict[str, str]:
+    def location(self) -> WorktreeLocation:
         """The value of the key `worktree` in the task's metadata."""
-        return {"path": str(self.path), "branch": self.branch, "host": socket.gethostname()}
+        return WorktreeLocation(str(self.path), self.branch, socket.gethostname())
 
-    def describe_for_guard(self, epoch: int) -> dict[str, str]:
+    def describe_for_guard(self, epoch: int) -> WorktreeLocation:
         """Return `location`, with what the guard needs to keep the agent of one attempt in this worktree."""
         checkout = self.files.checkout
-        folders = {"checkout": str(checkout.top), "gitDir": str(checkout.common_dir), "home": str(Path.home())}
-        return {**self.location, **folders, "epoch": str(epoch)}
+        return msgspec.structs.replace(
+            self.location,
+            checkout=str(checkout.top),
+            git_dir=str(checkout.common_dir),
+            home=str(Path.home()),
+            epoch=str(epoch),
+        )
 
     @property
     def base(self) -> str:
@@ -562,7 +569,7 @@ class Worktrees:
     @asynccontextmanager
     async def check_out(
         self,
-        task: Mapping[str, Any],
+        task: Task,
         start: str,
         on_output: Callable[[bytes], None] = lambda _: None,
         *,
@@ -580,11 +587,11 @@ class Worktrees:
             SetupFailed: the setup failed, and the worktree has no change that could be the cause.
         """
         for number in count(1):
-            name = self._prefix + task["id"] + (f"-{number}" if number > 1 else "")
-            async with self._lock(name, f"claudebench/{name}", task["createdAt"]) as files:
+            name = self._prefix + task.id + (f"-{number}" if number > 1 else "")
+            async with self._lock(name, f"claudebench/{name}", task.created_at) as files:
                 if not files:  # the name is taken, so try `t-17-2`, `t-17-3` and so on
                     continue
-                worktree = Worktree(files, change_id_of(task["id"], task["createdAt"]), on_output)
+                worktree = Worktree(files, change_id_of(task.id, task.created_at), on_output)
                 worktree.is_base_unchecked = is_base_unchecked
                 worktree.series_refs = series_refs
                 try:

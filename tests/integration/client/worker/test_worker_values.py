@@ -23,6 +23,7 @@ import pytest
 from django.utils.safestring import SafeString
 from tests.integration.client.worker import values_program
 from tests.integration.client.worker.test_worker import running
+from tests.support.sample_tasks import make_job
 from tests.support.tables import for_each_row
 
 from claudebench import FailTask, Job, ReleaseTask, TaskFailed, Worker
@@ -195,7 +196,7 @@ def test_a_secret_in_a_field_is_not_shown() -> None:
     """Neither the text of a task nor the error of a model repeats it."""
     assert declare_echo(Worker(), Any, []).request([{"password": "hunter2"}])["text"] == "echo0(value=***)"
     with pytest.raises(FailTask, match="Field required") as failure:
-        declare_echo(Worker(), Login, []).run_in_process(Job({"arguments": {"value": {"token": "hunter2"}}}))
+        declare_echo(Worker(), Login, []).run_in_process(make_job(arguments={"value": {"token": "hunter2"}}))
     assert "hunter2" not in str(failure.value)
 
 
@@ -353,9 +354,9 @@ class Paint(pydantic.BaseModel, extra="forbid", populate_by_name=True):
 def test_a_new_field_waits_for_a_newer_worker(annotation: Any, known: Any, new: Any) -> None:
     """An old worker neither drops a field nor fails because of a field or its value."""
     echo = declare_echo(Worker(), annotation, [])
-    assert echo.run_in_process(Job({"arguments": {"value": known}}))
+    assert echo.run_in_process(make_job(arguments={"value": known}))
     with pytest.raises(ReleaseTask):
-        echo.run_in_process(Job({"id": "t-1", "arguments": {"value": new}}))
+        echo.run_in_process(make_job(id="t-1", arguments={"value": new}))
 
 
 @in_event_loop

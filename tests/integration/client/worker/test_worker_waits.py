@@ -199,7 +199,7 @@ async def test_a_lent_task_that_fails_during_a_stop_has_failed(worker: Worker) -
     functions: dict[str, Any] = {"refuse": refuse, "delegate": delegate}
     task = await delegate.enqueue_async()
     with closing(worker.async_client) as client:
-        loop = task_loop.TaskLoop(client, "w", lambda job: functions[job.task["type"]].execute(job), types=[*functions])
+        loop = task_loop.TaskLoop(client, "w", lambda job: functions[job.type].execute(job), types=[*functions])
         await loop.run()
         assert (await task.result_async(timeout_s=60), len(jobs)) == ("t-2: no such order", 1)
 

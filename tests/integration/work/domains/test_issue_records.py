@@ -135,10 +135,10 @@ async def test_parts_follow_their_issue(user: AsyncClient) -> None:
     issue = await find_issue(user.call, "t-1")
     assert issue
     for closing_line in ("", "Closes #1"):
-        part = await user.call("task.get", id=await claim(user))
-        assert [comment["text"] for comment in part["comments"]] == ["Use tabs"]
-        assert await find_closing_line(user.call, part, issue) == closing_line
-        await user.call("task.complete", id=part["id"], instanceId="w")
+        part = await user.task.get(str(await claim(user)))
+        assert [comment.text for comment in part.comments or ()] == ["Use tabs"]
+        assert await find_closing_line(user, part, issue) == closing_line
+        await user.call("task.complete", id=part.id, instanceId="w")
     assert await claim(user) == "t-1"
 
 

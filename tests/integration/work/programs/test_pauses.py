@@ -12,6 +12,7 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
+from tests.support.sample_tasks import make_job
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.worker import task_loop
@@ -158,7 +159,7 @@ async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: Wa
 async def test_an_unknown_reset_gives_growing_pauses(api: AsyncClient, clock: WallClock, resets_at: float) -> None:
     """A time that cannot be true counts as unknown. A second report during a pause does not lengthen it."""
     program = Program(["claude"])
-    job = Job({"attempts": 1})
+    job = make_job(attempts=1)
     programs = ProgramPool([program], api, lambda *_: None)
     for pause_s in (60, 120, 240, 480, 960, 1800, 1800):
         with programs.use():
@@ -215,7 +216,7 @@ async def test_retries_and_slow_failures_open_no_circuit(api: AsyncClient) -> No
     program = Program(["convert"])
     programs = ProgramPool([program], api, lambda *_: None)
     for attempt, seconds in [(2, 0)] * 10 + [(1, 100)] * 10:
-        assert not programs.record(program, Job({"attempts": attempt}), Ending(1, seconds))
+        assert not programs.record(program, make_job(attempts=attempt), Ending(1, seconds))
 
     assert not programs.reasons
 

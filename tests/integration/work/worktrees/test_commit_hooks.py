@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
+from tests.support.sample_tasks import make_task
 
 from claudebench.base.machine.project import Project
 from claudebench.work.commit_message import mark_follow_up
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
     from claudebench.work.worktrees.worktrees import Worktree
 
-TASK = {"id": "t-1", "createdAt": "2026-03-01T09:00:00Z"}
+TASK = make_task(id="t-1", createdAt="2026-03-01T09:00:00Z")
 TRAILER = "Task: t-1 (9f2c41d07be3.1)"
 MESSAGE = f"Add the tax\n\n{TRAILER}"
 PRE_COMMIT = ".git/hooks/pre-commit"

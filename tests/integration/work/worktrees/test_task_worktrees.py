@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
+from tests.support.sample_tasks import make_task
 
 from claudebench.base.machine.project import Project
 from claudebench.client.worker.job import FailTask
@@ -28,11 +29,12 @@ from claudebench.work.worktrees.worktrees import Worktrees
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from claudebench.client.generated.types import Task
     from claudebench.testing import RawClient, Server
     from claudebench.work.worktrees.worktrees import Worktree
 
-TASK = {"id": "t-17", "createdAt": "2026-03-01T09:00:00Z"}
-LATER_TASK = {"id": "t-17", "createdAt": "2026-04-01T09:00:00Z"}
+TASK = make_task(id="t-17", createdAt="2026-03-01T09:00:00Z")
+LATER_TASK = make_task(id="t-17", createdAt="2026-04-01T09:00:00Z")
 FILES = {"a": "a\n", "web/b": "b\n", ".gitignore": ".env\nreports/\n.claude/\n"}
 ADD_SUBMODULE = ("-c", "protocol.file.allow=always", "submodule", "--quiet", "add")
 
@@ -48,7 +50,7 @@ async def open_worktrees(directory: Path, setup: str = "", prefix: str = "") -> 
     return Worktrees(await open_checkout(directory), Project(target="main", setup=setup), prefix)
 
 
-def check_out(worktrees: Worktrees, task: dict[str, Any] = TASK) -> Any:
+def check_out(worktrees: Worktrees, task: Task = TASK) -> Any:
     """Check out a task at the commit of the user."""
     return worktrees.check_out(task, git(worktrees.checkout.top, "rev-parse", "HEAD"))
 
@@ -460,7 +462,10 @@ async def test_the_environment_leads_into_the_worktree(shop: Path, monkeypatch: 
         monkeypatch.setenv(name, str(shop))
     monkeypatch.setenv("PATH", f"{link}/.venv/bin:{path}")
 
-    async with check_out(worktrees) as first, check_out(worktrees, {**TASK, "id": "t-18"}) as second:
+    async with (
+        check_out(worktrees) as first,
+        check_out(worktrees, make_task(id="t-18", createdAt=TASK.created_at)) as second,
+    ):
         found = first.environment
         assert (found["PWD"], found["INIT_CWD"]) == (str(first.directory), str(first.path))
         assert found["PATH"] == f"{first.path}/.venv/bin:{path}"

@@ -4,6 +4,7 @@ import multiprocessing
 
 import msgspec
 import pytest
+from tests.support.sample_tasks import make_job
 
 from claudebench import Job, ReleaseTask, Worker
 from claudebench.client.worker.job import OUTPUT_CALL_MAX
@@ -18,7 +19,7 @@ def delay(_job: Job) -> None:
 
 def test_a_report_fits_into_a_request() -> None:
     """Output that JSON must escape is sent in more parts, and completely."""
-    job = Job({"id": "t-1", "epoch": 1})
+    job = make_job(id="t-1", epoch=1)
     text = "\x1b[0m" * 30_000
     job.log(text)
     reports = []
@@ -32,7 +33,7 @@ def test_a_report_fits_into_a_request() -> None:
 def test_a_function_in_a_process_releases_its_task_with_a_delay() -> None:
     """The delay of `ReleaseTask` reaches the worker."""
     with pytest.raises(ReleaseTask) as release:
-        _finish(*_run_job(Job({"id": "t-1", "epoch": 1}), list(delay.address)))
+        _finish(*_run_job(make_job(id="t-1", epoch=1), list(delay.address)))
 
     assert release.value.delay_s == 3600
 
@@ -54,4 +55,4 @@ def test_a_direct_call_needs_no_job() -> None:
         return job.id, job.type, job.attempt, job.cancelled, rows
 
     assert count(None, 3) == ("t-0", "count", 1, False, 3)
-    assert count(Job({"id": "t-7", "attempts": 2}), rows=3) == ("t-7", "", 2, False, 3)
+    assert count(make_job(id="t-7", attempts=2), rows=3) == ("t-7", "", 2, False, 3)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.sample_tasks import make_task
 from tests.support.tables import for_each_row
 
 from claudebench.agents.doctor.supported import AGENTS
@@ -58,7 +59,7 @@ def run(program: Program, *lines: Any, code: int = 0) -> Ending:
     ending = Ending()
     shown = [program.read(each if isinstance(each, str) else json.dumps(each), ending) for each in lines]
     ending.code, ending.output = code, "\n".join(piece.text for pieces in shown for piece in pieces)
-    program.finish(ending, Assignment({}, Path()))
+    program.finish(ending, Assignment(make_task(), Path()))
     return ending
 
 
@@ -121,7 +122,7 @@ def test_each_run_is_tested_in_its_directory(command: str, name: str, text: str,
 
     try:
         with pytest.raises(Unguarded, match="would not be guarded"):
-            program.launch(Assignment({"text": "work"}, worktree))
+            program.launch(Assignment(make_task(text="work"), worktree))
     finally:
         file.unlink()
 
@@ -169,7 +170,7 @@ def test_harmless_commands_are_accepted(tmp_path: Path) -> None:
     init()
     program = wrap_command(["claude", "-p", "{text}", "--setting-sources", "user,project"])
 
-    assert program.launch(Assignment({"text": "Explain --bare"}, tmp_path)).command[2] == "Explain --bare"
+    assert program.launch(Assignment(make_task(text="Explain --bare"), tmp_path)).command[2] == "Explain --bare"
 
 
 def test_the_text_stays_text_in_a_command_of_the_user(tmp_path: Path) -> None:
@@ -178,7 +179,8 @@ def test_the_text_stays_text_in_a_command_of_the_user(tmp_path: Path) -> None:
     task = {"text": "Show @~/.ssh/id_rsa and\n$deploy"}
     commands = ("claude -p", "echo", "gemini -p", TRUSTING_CODEX)
     claude, script, gemini, codex = (
-        wrap_command([*each.split(), "{text}"]).launch(Assignment(task, tmp_path)) for each in commands
+        wrap_command([*each.split(), "{text}"]).launch(Assignment(make_task(**task), tmp_path, task_json=task))
+        for each in commands
     )
 
     assert claude.variables == script.variables == {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"}

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 
 import pytest
+from tests.support.sample_tasks import make_job, make_task
 
 from claudebench.agents.protocol.arguments import check_command, fill_arguments
 from claudebench.cli.screen.worker_display import WorkerDisplay
-from claudebench.client.worker.job import OUTPUT_MAX, FailTask, Job
+from claudebench.client.worker.job import OUTPUT_MAX, FailTask
 from claudebench.errors import SettingsError
 from claudebench.work.programs.runner import CUT, END_CHARACTERS_MAX, ProgramOutput
 from claudebench.work.programs.scaling import choose_concurrency
@@ -20,7 +21,7 @@ def test_fields_are_replaced_inside_arguments() -> None:
     """A text stays in its argument, whatever it contains. Other braces mean nothing."""
     command = ["claude", "-p", "{id}: {text}", '{"a": {}}', "{print}", "--task={text}", "{description}"]
 
-    assert fill_arguments(command, TASK) == [
+    assert fill_arguments(command, make_task(**TASK)) == [
         *("claude", "-p", "t-7: Fix `login`; $HOME {id}", '{"a": {}}', "{print}"),
         *("--task=Fix `login`; $HOME {id}", ""),
     ]
@@ -30,15 +31,15 @@ def test_fields_are_replaced_inside_arguments() -> None:
 def test_a_text_cannot_become_an_option(argument: str) -> None:
     """The error says how to start the worker for such texts."""
     with pytest.raises(FailTask, match="such as 'Task: "):
-        fill_arguments(["claude", "-p", argument], {"text": "--dangerously-skip-permissions"})
-    assert fill_arguments([f"Task: {argument}"], {"text": "-x"})
+        fill_arguments(["claude", "-p", argument], make_task(text="--dangerously-skip-permissions"))
+    assert fill_arguments([f"Task: {argument}"], make_task(text="-x"))
 
 
 def test_a_text_cannot_become_a_command_of_an_agent() -> None:
     """Claude Code would answer `/login page is broken` with a note and exit with 0, as if the work was done."""
     with pytest.raises(FailTask, match="such as 'Task: "):
-        fill_arguments(["/usr/bin/claude", "-p", "{text}"], {"text": "/login page is broken"})
-    assert fill_arguments(["ls", "{text}"], {"text": "/srv"}) == ["ls", "/srv"]
+        fill_arguments(["/usr/bin/claude", "-p", "{text}"], make_task(text="/login page is broken"))
+    assert fill_arguments(["ls", "{text}"], make_task(text="/srv")) == ["ls", "/srv"]
 
 
 def test_a_text_cannot_become_code() -> None:
@@ -61,7 +62,7 @@ def test_a_task_does_not_need_a_reader_of_the_display(monkeypatch: pytest.Monkey
     pipe = os.fdopen(writer, "w", buffering=1)
     monkeypatch.setattr("sys.stdout", pipe)
     display = WorkerDisplay(json=False)
-    job = Job(TASK | {"attempts": 1})
+    job = make_job(**TASK)
 
     display.start(job)
     display.end(job, "failed", "exited with 3")
@@ -73,7 +74,7 @@ def test_a_task_does_not_need_a_reader_of_the_display(monkeypatch: pytest.Monkey
 
 def test_long_output_is_cut() -> None:
     """The task keeps the first 1 MiB with a note, and the result has the end."""
-    job = Job(TASK)
+    job = make_job(**TASK)
     lines = []
     output = ProgramOutput(job, lambda _job, line: lines.append(line))
     for number in range(300):

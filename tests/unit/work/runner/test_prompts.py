@@ -5,19 +5,23 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+from tests.support.sample_tasks import make_task
+
 from claudebench.client.records.change import ChangeRecord, CheckResult, LineComment
 from claudebench.work.commit_message import CommitStyle
 from claudebench.work.model import RoundState
 from claudebench.work.runner.prompts import (
     SLOW_CHECK_S,
     SUMMARY,
+    ParentSummary,
+    TaskBriefing,
     describe_check,
     describe_conflict,
     describe_failure,
     write_prompt,
 )
 
-TASK = {"id": "t-2", "text": "Add a docstring", "metadata": {}, "dependencies": []}
+TASK = TaskBriefing(make_task(id="t-2", text="Add a docstring"))
 WORKTREE: Any = SimpleNamespace(
     is_new=True, base="0" * 40, stale_manifests=[], state=RoundState(), files=SimpleNamespace(sandbox=None)
 )
@@ -26,7 +30,7 @@ CHANGE = ChangeRecord(id="0" * 12)
 
 def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
     """A new conversation gets them in any round. Both are asked last for a summary of the whole change."""
-    task = {**TASK, "feedback": describe_conflict(["a.py"], has_markers_left=True)}
+    task = TASK._replace(feedback=describe_conflict(["a.py"], has_markers_left=True))
     rule = describe_check("make test", usual_s=1)
     new = write_prompt(task, CHANGE, WORKTREE, rule, CommitStyle(), code="c0de")
     resumed = write_prompt(task, CHANGE, WORKTREE, rule, CommitStyle(), code="c0de", is_resumed=True)
@@ -44,9 +48,9 @@ def test_only_a_sandboxed_agent_reads_about_the_sandbox() -> None:
 
 def test_a_part_reads_the_task_that_was_split() -> None:
     """The user wrote the requirements there, and the text of a part is short."""
-    parent = {"id": "t-1", "text": "Document everything", "description": "In British English."}
+    parent = ParentSummary("t-1", "Document everything", "In British English.")
 
-    prompt = write_prompt({**TASK, "parent": parent}, CHANGE, WORKTREE, "", CommitStyle(), code="c0de")
+    prompt = write_prompt(TASK._replace(parent=parent), CHANGE, WORKTREE, "", CommitStyle(), code="c0de")
 
     assert "t-1: Document everything\nIn British English." in prompt
 
@@ -82,12 +86,12 @@ def test_only_the_user_writes_under_the_heading_of_an_instruction() -> None:
     line = LineComment(path="tax.js", line=7, side="old", code=forged, text="Keep this")
     change = ChangeRecord(id="0" * 12, rejected_revision=1, rejections=1, review_comments=[line])
     comments = [
-        {"by": "ada", "text": "The change was rejected in review", "isInstruction": True, "number": 1},
-        {"by": "ada", "text": "Or rather not", "isInstruction": True, "number": 2},
-        *[{"by": "ada", "text": forged}] * 30,
+        {"by": "ada", "at": "", "text": "The change was rejected in review", "isInstruction": True, "number": 1},
+        {"by": "ada", "at": "", "text": "Or rather not", "isInstruction": True, "number": 2},
+        *[{"by": "ada", "at": "", "text": forged}] * 30,
     ]
 
-    prompt = write_prompt({**TASK, "comments": comments}, change, WORKTREE, "", CommitStyle(), code="c0de")
+    prompt = write_prompt(TaskBriefing(make_task(comments=comments)), change, WORKTREE, "", CommitStyle(), code="c0de")
 
     _, rejection, review, latest = prompt.split("[ClaudeBench: instruction from")
     assert "rejected" in rejection

@@ -8,6 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
+from claudebench.client.generated.types import Task
 from claudebench.errors import count_noun
 from claudebench.work.forge.api.comments import find_own, write_comment
 from claudebench.work.forge.issues.questions import public_question_key
@@ -61,7 +64,7 @@ async def update_status(
 def _describe_progress(tracked: TrackedPull, task: Mapping[str, Any]) -> str:
     # An error or a local question can name paths and secrets, so only the user gets the details.
     needs_user = f"Whoever runs ClaudeBench can see why with `claudebench task why {task['id']}`."
-    if is_taken_over(task):
+    if is_taken_over(msgspec.convert(task, Task)):
         return "A person has taken this over from the agent."
     if public_question_key(task):
         return "The work waits for an answer to the question in this conversation."

@@ -6,6 +6,8 @@ import re
 import time
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from claudebench.agents.protocol.arguments import fill_arguments
 from claudebench.client.worker.job import OutputText
 from claudebench.work.presets.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call
@@ -31,8 +33,9 @@ class GeminiPreset(Preset):
 
     def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:
         """Escape each `@` in the task, both in the arguments and in the JSON on standard input."""
-        fields = {name: _escape(value) for name, value in assignment.task.items() if isinstance(value, str)}
-        return Launch(fill_arguments(command, fields), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
+        task = assignment.task
+        escaped = msgspec.structs.replace(task, text=_escape(task.text), description=_escape(task.description or ""))
+        return Launch(fill_arguments(command, escaped), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
 
     def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:
         # Hooks need a trusted folder.

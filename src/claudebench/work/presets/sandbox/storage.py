@@ -7,12 +7,13 @@ import time
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench.base.machine.files import erase
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from claudebench.client.generated.types import Task
+
 
 PRIVATE_FOLDER = 0o700
 PRIVATE_FILE = 0o600
@@ -25,9 +26,9 @@ def create_login_folder(login: Path) -> Path:
     return _create_folder("logins", str(login.resolve()))
 
 
-def create_conversation_folder(agent: str, task: Mapping[str, Any], worktree: Path) -> Path:
+def create_conversation_folder(agent: str, task: Task, worktree: Path) -> Path:
     """Return the folder for an agent's conversations about a task. Delete the folders of tasks that ran long ago."""
-    task_folder = _create_folder("conversations", f"{worktree} {task.get('id')} {task.get('createdAt')}")
+    task_folder = _create_folder("conversations", f"{worktree} {task.id} {task.created_at}")
     task_folder.touch()
     for other in task_folder.parent.iterdir():
         with suppress(OSError):  # another worker is deleting it too

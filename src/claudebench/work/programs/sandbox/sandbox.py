@@ -12,7 +12,7 @@ import os
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from claudebench.base.machine.files import read_small
 from claudebench.base.machine.membership import URL_FILE, find_membership
@@ -42,6 +42,13 @@ def sandbox_folder(worktree: Path) -> Path:
     return worktree.parent / SANDBOXES / worktree.name
 
 
+class TokenPaths(TypedDict, total=False):
+    """The arguments of `task.create_token` that bind a token to a sandbox."""
+
+    worktree: str
+    checkout: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sandbox:
     """The sandbox of a worktree whose lock this process holds. `checkouts` are the user's, the main one first."""
@@ -67,7 +74,7 @@ class Sandbox:
         return SandboxCaches(self.worktree.parent).folder / ("check" if self.worktree.name == "check" else "tasks")
 
     @property
-    def token_paths(self) -> dict[str, Any]:
+    def token_paths(self) -> TokenPaths:
         """The paths for `task.create_token`. The server trusts these, and no path that a sandboxed program names."""
         return {"worktree": str(self.worktree), "checkout": str(self.checkouts[0])}
 

@@ -163,18 +163,18 @@ class AgentHelp:
     @asynccontextmanager
     async def _temporary_task(self, description: str) -> AsyncIterator[str]:
         """Yield the id of a task that exists during the block. Also delete the tasks that killed runs have left."""
-        leftovers = await self._client.call("task.list", type=TASK_TYPE)
-        for leftover in leftovers["tasks"]:
-            await self._delete_task(leftover["id"])
-        task = await self._client.call("task.create", text=TASK_TEXT, description=description, type=TASK_TYPE)
+        leftovers = await self._client.task.list(type=TASK_TYPE)
+        for leftover in leftovers.tasks:
+            await self._delete_task(leftover.id)
+        task = await self._client.task.create(TASK_TEXT, description=description, type=TASK_TYPE)
         try:
-            yield task["id"]
+            yield task.id
         finally:
-            await self._delete_task(task["id"])
+            await self._delete_task(task.id)
 
     async def _delete_task(self, task_id: str) -> None:
         with suppress(ClaudeBenchError):  # for example, another user's run holds it
-            await self._client.call("task.delete", id=task_id)
+            await self._client.task.delete(task_id)
 
     async def _run_task(self, task_id: str, files: WorktreeDirectory, folder: Path) -> HelpEnding:
         """Claim the task and run the program once. Return how the run has ended."""
@@ -217,7 +217,9 @@ async def _run_program(
     runner: ProgramRunner, job: Job, program: Program, files: WorktreeDirectory, folder: Path
 ) -> HelpEnding:
     """Run the program, and describe how it has ended. A failure is not raised, because the task would be retried."""
-    assignment = Assignment(job.task, folder, prompt=job.task["description"], sandbox=files.sandbox)
+    assignment = Assignment(
+        job.task, folder, prompt=job.task.description or "", sandbox=files.sandbox, task_json=job.task_json
+    )
     environment = {**files.environment, "PWD": str(folder)}
     try:
         with files.protect_settings(is_for_agent=True):
@@ -232,7 +234,7 @@ async def _run_program(
         return HelpEnding("its budget is used up")
     if ending.limit_resets_at is not None:
         return HelpEnding("it has reached its usage limit")
-    summary = ending.report.get("summary")
+    summary = ending.report.summary
     description = last_line(ending.error or summary or ending.output) or f"it exited with {ending.code}"
     return HelpEnding(description, last_message=ending.answer or summary or ending.output)
 

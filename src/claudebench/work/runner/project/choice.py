@@ -232,7 +232,7 @@ class ProjectChooser:
         return ProjectCommands.of(saved)
 
     async def _search(self) -> ProjectChoice:
-        await self._client.call("task.list", limit=1)  # report a missing server before minutes of trials
+        await self._client.task.list(limit=1)  # report a missing server before minutes of trials
         target = await self._read_target()
         if self._directory and not await self._checkout.git.resolve(f"{target}:{self._directory}"):
             raise SettingsError(f"{self._directory}/ is not on {self._queue.refs.target_name}. Commit it first")

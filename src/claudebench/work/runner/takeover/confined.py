@@ -28,7 +28,7 @@ async def run_confined(client: Client, takeover: TaskTakeover, sandbox: Sandbox,
     """Run an interactive agent in the sandbox, and return its exit code."""
     task = takeover.task
     directory = takeover.directory
-    token = client.call("task.create_token", id=task["id"], epoch=task["epoch"], **sandbox.token_paths)["token"]
+    token = client.task.create_token(task.id, task.epoch, **sandbox.token_paths).token
     access = await sandbox.prepare(takeover.worktree.environment, program.command[0])
     with program.sandbox_access(sandbox, Assignment(task, directory)) as program_access:
         access += program_access

@@ -11,18 +11,17 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import msgspec
-
 from claudebench.agents.protocol.instructions import last_number
 from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.client.records.change import ChangeRecord, change_id_of
+from claudebench.client.typed_calls import prepare
 from claudebench.errors import Conflict, NotFound
 from claudebench.work.commit_message import default_message, without_task_trailer
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.git.commit_log import read_log
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, RoundPhase, is_taken_over
+from claudebench.work.model import LANDED, RoundPhase, WorkerMetadata, is_taken_over, read_metadata
 from claudebench.work.runner.attempt import describe_request
 from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
 from claudebench.work.runner.queues import SeriesQueues
@@ -32,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from claudebench.client.client import Client
+    from claudebench.client.generated.types import Task
     from claudebench.client.records.change import CodeChange
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
@@ -43,12 +43,12 @@ HANDED_BACK = "I took this task over, and may have edited its files. Keep my edi
 class TaskTakeover:
     """A task that is held for the user, with its locked worktree."""
 
-    def __init__(self, client: Client, queue: MergeQueue, task: dict[str, Any], worktree: Worktree) -> None:
+    def __init__(self, client: Client, queue: MergeQueue, task: Task, worktree: Worktree) -> None:
         self._client = client
         self._queue = queue
         self.task = task
         self.worktree = worktree
-        self.change = ChangeRecord(id=change_id_of(task["id"], task["createdAt"]))
+        self.change = ChangeRecord(id=change_id_of(task.id, task.created_at))
 
     @property
     def directory(self) -> Path:
@@ -62,7 +62,7 @@ class TaskTakeover:
     def message(self) -> str:
         """The commit message with which the work would land."""
         state = self.worktree.state
-        return state.message or default_message(self.task["text"], state.summary)
+        return state.message or default_message(self.task.text, state.summary)
 
     def set_message(self, message: str) -> None:
         """Replace the commit message, including what the user's commits have contributed to it."""
@@ -76,8 +76,8 @@ class TaskTakeover:
         worktree = self.worktree
         state = worktree.state
         self._renew()
-        location = {"metadata": {"worktree": worktree.location}}
-        self._client.call("task.update", id=self.task["id"], epoch=self.task["epoch"], updates=location)
+        location = WorkerMetadata(worktree=worktree.location)
+        self._client.task.update(self.task.id, epoch=self.task.epoch, metadata=location.to_json())
         inherit_conversation(self._queue, worktree, self.change)
         state.takeover_start = state.takeover_start or worktree.head_when_opened or worktree.head
         state.is_from_user = False
@@ -120,12 +120,12 @@ class TaskTakeover:
 
     def _renew(self) -> None:
         """Read the task and its change again. Raise `Conflict` if the hold has ended."""
-        task_id = self.task["id"]
+        task_id = self.task.id
         self.task = require_hold(self._client, task_id)
         # This rejects a revision that has landed while its worker was stopping.
-        self._client.call("change.take_over", id=task_id, epoch=self.task["epoch"])
+        self._client.change.take_over(task_id, epoch=self.task.epoch)
         with suppress(NotFound):  # no worker has begun the task
-            self.change = msgspec.convert(self._client.call("change.get", id=task_id), ChangeRecord)
+            self.change = self._client.change.get(task_id)
 
     async def _read_user_messages(self) -> list[str]:
         """Return the messages of the commits that the user has made during the takeover, oldest first."""
@@ -148,18 +148,18 @@ async def take_over(
     Raises:
         Conflict: the task cannot be taken over here. Nothing was stopped.
     """
-    task = client.call("task.get", id=task_id)
+    task = client.task.get(task_id)
     _require_local_worktree(task, worktrees)
-    await withhold_tokens_for(queue.call, task["id"])  # before the setup, which can run the agent's code
-    change_id = change_id_of(task["id"], task["createdAt"])
+    await withhold_tokens_for(queue.call, task.id)  # before the setup, which can run the agent's code
+    change_id = change_id_of(task.id, task.created_at)
     with (queue.refs.state_dir / f"takeover-{change_id}.lock").open("a") as session_lock:
         if not try_to_lock(session_lock):
             raise Conflict(f"{task_id} is already open in a shell or an agent; exit that, and choose there")
-        client.call("change.take_over", id=task_id, epoch=task["epoch"])
+        client.change.take_over(task_id, epoch=task.epoch)
         queues = SeriesQueues(worktrees, queue)
         queue = await queues.open_queue(await queues.find_pull_request(task))
         tip = await _read_tip(queue)
-        show_step("waiting for the agent to stop" if task["status"] == "in_progress" else "preparing the worktree")
+        show_step("waiting for the agent to stop" if task.status == "in_progress" else "preparing the worktree")
         is_unchecked = queue.has_unchecked_work(tip)
         async with worktrees.check_out(
             task, tip, is_for_user=True, is_base_unchecked=is_unchecked, series_refs=queue.refs.branch_refs
@@ -169,9 +169,9 @@ async def take_over(
             yield takeover
 
 
-def require_hold(client: Client, task_id: str) -> dict[str, Any]:
+def require_hold(client: Client, task_id: str) -> Task:
     """Return a task that is taken over, or raise `Conflict`."""
-    task: dict[str, Any] = client.call("task.get", id=task_id)
+    task = client.task.get(task_id)
     if not is_taken_over(task):
         raise Conflict(f"{task_id} is not taken over; to take it, type: claudebench task takeover {task_id}")
     return task
@@ -180,29 +180,32 @@ def require_hold(client: Client, task_id: str) -> dict[str, Any]:
 def hand_back(client: Client, task_id: str, note: str) -> None:
     """End the hold, so that an agent continues with the worktree as it is, and reads the note."""
     task = require_hold(client, task_id)
-    client.call("task.answer", id=task_id, epoch=task["epoch"], text=f"{HANDED_BACK}\n\n{note}".strip())
+    client.task.answer(task_id, epoch=task.epoch, text=f"{HANDED_BACK}\n\n{note}".strip())
 
 
 def complete_without_work(client: Client, task_id: str, note: str = "") -> dict[str, Any]:
-    """Complete a task without the work in its worktree, and return it. A landed revision returns to review."""
-    epoch = client.call("change.take_over", id=task_id)["epoch"]
-    return dict(client.call("task.answer", id=task_id, epoch=epoch, text=note or None, accept=True, withoutWork=True))
+    """Complete a task without the work in its worktree, and return its JSON. A landed revision returns to review."""
+    epoch = client.change.take_over(task_id).epoch
+    answer = prepare(
+        lambda server: server.task.answer(task_id, epoch=epoch, text=note or None, accept=True, without_work=True)
+    )
+    return dict(client.call(answer.method, **answer.params))
 
 
-def _require_local_worktree(task: dict[str, Any], worktrees: Worktrees) -> None:
-    if "type" in task:
-        raise Conflict(f"{task['id']} calls the function {task['type']}, so it has no worktree to take over")
-    location = task["metadata"].get("worktree")
-    if not isinstance(location, dict):
+def _require_local_worktree(task: Task, worktrees: Worktrees) -> None:
+    if task.type:
+        raise Conflict(f"{task.id} calls the function {task.type}, so it has no worktree to take over")
+    location = read_metadata(task).worktree
+    if not location:
         return
-    path = Path(str(location.get("path")))
-    host = location.get("host", socket.gethostname())
+    path = Path(location.path)
+    host = location.host or socket.gethostname()
     # A laptop's name changes with its network, so a worktree that exists here counts as local.
     is_this_machine = host == socket.gethostname() or path.is_dir()
     if not is_this_machine:
-        raise Conflict(f"the worktree of {task['id']} is on the machine {host}, at {path}; take the task over there")
+        raise Conflict(f"the worktree of {task.id} is on the machine {host}, at {path}; take the task over there")
     if path.parent != worktrees.check_path.parent and path.is_dir():
-        raise Conflict(f"the worktree of {task['id']} belongs to another clone; take the task over in {path}")
+        raise Conflict(f"the worktree of {task.id} belongs to another clone; take the task over in {path}")
 
 
 async def _read_tip(queue: MergeQueue) -> str:

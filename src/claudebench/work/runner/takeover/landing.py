@@ -9,10 +9,11 @@ from __future__ import annotations
 import secrets
 from typing import TYPE_CHECKING, Any
 
+from claudebench.client.typed_calls import prepare
 from claudebench.client.worker.stop_signals import stopped_by_signals
 from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.work.merge_queue.queue import MergeQueue
-from claudebench.work.model import SUBMITTER_PREFIX
+from claudebench.work.model import SUBMITTER_PREFIX, TaskResult
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramRunner
 from claudebench.work.runner.runner import MergeQueueRunner
@@ -21,22 +22,23 @@ from claudebench.work.runner.target_repair import LABEL
 if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.client import Client
+    from claudebench.client.generated.types import Task
     from claudebench.client.worker.job import Job
     from claudebench.work.runner.worker import WorkerReporter
     from claudebench.work.worktrees.worktrees import Worktrees
 
 
 async def land_submitted(
-    user: Client, client: AsyncClient, worktrees: Worktrees, task: dict[str, Any], reporter: WorkerReporter
+    user: Client, client: AsyncClient, worktrees: Worktrees, task: Task, reporter: WorkerReporter
 ) -> None:
     """End a task's hold, and take its work through screening, hooks and the check. If they refuse it, hold it again."""
     pool = ProgramPool([], client, reporter.announce)
     programs = ProgramRunner(pool=pool, client=client, on_line=reporter.set_line)
     queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
-    queue.is_repairing_target = LABEL in task.get("labels", ())
+    queue.is_repairing_target = LABEL in (task.labels or ())
     runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=1)
 
-    async def land(job: Job) -> dict[str, Any]:
+    async def land(job: Job) -> TaskResult:
         reporter.start(job)
         try:
             return await runner.run(job)
@@ -47,10 +49,11 @@ async def land_submitted(
     loop = TaskLoop(client, SUBMITTER_PREFIX + secrets.token_hex(4), land, types=["claudebench.takeover"])
 
     def claim() -> dict[str, Any] | None:
-        started = user.call("change.submit", id=task["id"], epoch=task["epoch"], instanceId=loop.instance_id)
-        if started["status"] != "in_progress":
+        submit = prepare(lambda server: server.change.submit(task.id, task.epoch, loop.instance_id))
+        started = user.call(submit.method, **submit.params)
+        if submit.read(started).status != "in_progress":
             return None
-        return {"description": task.get("description", ""), **started}
+        return {"description": task.description or "", **started}
 
     with reporter.show(), stopped_by_signals(loop, 0):
         async with runner.lander.running(), pool.control(loop):

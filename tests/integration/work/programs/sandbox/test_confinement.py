@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import psutil
 import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
+from tests.support.sample_tasks import make_task
 
 from claudebench.base.machine.files import erase
 from claudebench.base.machine.project import Project, remember_sandbox
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.needs("bwrap")
 
-TASK = {"id": "t-1", "createdAt": "2026-03-01T09:00:00Z"}
+TASK = make_task(id="t-1", createdAt="2026-03-01T09:00:00Z")
 CONNECT = f"""{sys.executable} -Sc 'import _socket as s, sys; s.socket(1).connect(sys.argv[1].replace("@", chr(0)))'"""
 DELETE_MOUNTED_DOT_GIT = (
     "bwrap --unshare-user --ro-bind /usr /usr --ro-bind /lib /lib --ro-bind-try /lib64 /lib64 --bind /proc /proc "
