@@ -19,7 +19,7 @@ class Ticket(msgspec.Struct, forbid_unknown_fields=True):
 @handler("ticket.import", policy=POLICY)
 async def import_ticket(ticket: Ticket, context: Context) -> str:
     """Create a task from a ticket, and return the task's id."""
-    task = await context.call("task.create", text=await fetch_title(ticket.key))
+    task = await context.commands.task.create(text=await fetch_title(ticket.key))
     return str(task.id)
 
 

@@ -20,7 +20,7 @@ class Standup(msgspec.Struct):
 @handler("team.standup", changes=False, transports=frozenset({"http", "jsonrpc", "mcp"}))
 async def standup(request: StandupRequest, context: Context) -> Standup:
     """Show who works on what."""
-    page = await context.call("task.list", status="in_progress", limit=request.limit)
+    page = await context.commands.task.list(status="in_progress", limit=request.limit)
     return Standup({task.text: task.assigned_to or "nobody" for task in page.tasks})
 
 

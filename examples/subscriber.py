@@ -9,7 +9,7 @@ from claudebench import Context, Event, on
 
 @on("task.failed", group="follow-up", retries=3)
 async def follow_up(event: Event, context: Context) -> None:
-    await context.call("task.create", text=f"Find out why {event.subject} failed")
+    await context.commands.task.create(text=f"Find out why {event.subject} failed")
 
 
 if __name__ == "__main__":  # a demonstration on a temporary server

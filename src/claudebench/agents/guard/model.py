@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 Action = Literal["allow", "deny", "ask", "rewrite", "warn"]
+DiscardedFiles = Literal["tracked", "untracked", "all"]
 Verdict = Literal["allow", "deny", "ask", "rewrite"]
 Severity = Literal["critical", "high", "medium", "low"]
 FailMode = Literal["deny", "allow", "ask"]
@@ -136,7 +137,7 @@ class SharedEffects(msgspec.Struct, frozen=True):
     if_shared: Decision | None = None  # replaces a weaker decision if another agent works in the same checkout
     directories: tuple[str, ...] = ()  # `if_shared` is about the checkouts that contain these
     repository_wide: bool = False  # `if_shared` is about all worktrees of the repository
-    discarded: tuple[tuple[str, str], ...] = ()  # globs, each with the files that lose changes: tracked, untracked, all
+    discarded: tuple[tuple[str, DiscardedFiles], ...] = ()  # globs, each with the files that lose changes
     writes: CallWrites | None = None  # None if it only reads
     destroyed: tuple[tuple[str, str], ...] = ()  # `discarded` without stashes; the kind `ignored` is for `git clean -x`
     # The reasons that no longer apply once a snapshot exists. None if no rule about discards matched.

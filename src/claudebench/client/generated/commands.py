@@ -754,12 +754,13 @@ class LeaseCommands(CommandGroup):
     def take(
         self, *, files: Sequence[str] | None = None, globs: Sequence[str] | None = None, cwd: str | None = None,
         directories: Sequence[str] | None = None, repository_wide: bool | None = None, is_watching: bool | None = None,
+        is_unattended: bool | None = None,
         discarded: Mapping[str, Literal["all", "tracked", "untracked"]] | None = None, **options: Unpack[CallOptions],
     ) -> LeaseAnswer:
         """Lease files to the calling session before it changes them. `hook.pre_tool` does this for agents."""
         return self._run(
             "lease.take", LeaseAnswer, options, files=files, globs=globs, cwd=cwd, directories=directories,
-            repositoryWide=repository_wide, isWatching=is_watching, discarded=discarded,
+            repositoryWide=repository_wide, isWatching=is_watching, isUnattended=is_unattended, discarded=discarded,
         )
 
 

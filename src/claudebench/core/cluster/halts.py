@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 import msgspec
 
 from claudebench.base.timeouts import DEFAULT_TIMEOUTS, Timeouts
+from claudebench.client.generated.types import BudgetCheck
 from claudebench.core.background import every
 from claudebench.core.store.fsync import flush_to_disk
 from claudebench.core.store.origin import Origin
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
 
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.log.stream import EventLog
     from claudebench.core.store.connection import Connection
@@ -101,33 +103,6 @@ class Halt:
         return max(round((monotonic() - self.began_s) * 1000), 0)
 
 
-class BudgetUse(msgspec.Struct, rename="camel"):
-    """The use of a daily budget (its `id` is `day`) or of a task's budget.
-
-    `amount` is the configured budget as text. `used` and `limit` are tokens or millionths of a dollar.
-    """
-
-    workspace: str
-    id: str
-    member: str
-    amount: str
-    used: int
-    limit: int
-    notice: str
-    next_step: str
-
-
-class BudgetCheck(msgspec.Struct, omit_defaults=True):
-    """The budget that stops an agent, and the warnings that the agent has not read yet.
-
-    For a worker, `uncounted` has a notice for each agent of its task that a budget cannot stop.
-    """
-
-    reached: BudgetUse | msgspec.UnsetType = msgspec.UNSET
-    warnings: list[str] = []
-    uncounted: list[str] = []
-
-
 @dataclass(slots=True)
 class Halts:
     """This server's copy of the halts and budgets, with the methods that begin and end a halt."""
@@ -156,15 +131,14 @@ class Halts:
         get = self._by_scope.get
         return get(("", "")) or get(("", workspace)) or get((member, "")) or get((member, workspace))
 
-    async def check_budgets(self, call: Callable[..., Awaitable[object]], **params: object) -> BudgetCheck:
-        """Return the result of `budget.check`. While the store does not reply, no budget stops anything.
-
-        `call` runs a command by name, and `params` are the parameters of `budget.check`.
-        """
+    async def check_budgets(
+        self, server: AsyncCommands, *, task_id: str | None = None, tool: str | None = None
+    ) -> BudgetCheck:
+        """Return the result of `budget.check`. While the store does not reply, no budget stops anything."""
         if self.budgets:
             with suppress(ClaudeBenchError, TimeoutError):
                 async with asyncio.timeout(self.timeouts.budget_check_s):
-                    return msgspec.convert(await call("budget.check", **params), BudgetCheck)
+                    return await server.budget.check(task_id=task_id, tool=tool)
         return BudgetCheck()
 
     @property

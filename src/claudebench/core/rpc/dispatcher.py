@@ -127,7 +127,7 @@ class Dispatcher:
         is_fenced = hasattr(request, "epoch")  # its script refuses a former attempt
         # Hooks and MCP check the attempt earlier, before they register a session.
         if not is_fenced and caller.transport not in task_scope.SESSION_TRANSPORTS:
-            await task_scope.require_attempt(self.dispatch, caller.identity)
+            await task_scope.require_attempt(self, caller.identity)
         return request
 
     async def _run_shared(self, bound: BoundCommand, request: Any, caller: Caller) -> CommandResult:

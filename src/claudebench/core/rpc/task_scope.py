@@ -8,20 +8,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Literal
 
-import msgspec
 from msgspec.structs import replace
 
 from claudebench.base.identity import TASK_COMMANDS, TASK_HOOKS, TASK_TOOLS
-from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.context import Caller, Context
 from claudebench.errors import NotFound, Unauthorized
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from claudebench.base.identity import Identity
-    from claudebench.core.rpc.envelope import CommandResult
-
-    Dispatch = Callable[[str, bytes, Caller], Awaitable[CommandResult]]
+    from claudebench.core.rpc.context import CommandRunner
 
 AttemptState = Literal["running", "taken over", "ended"]
 # On these transports the server finds the caller's session. On the others, the caller could name any.
@@ -30,10 +25,10 @@ BETWEEN_AGENTS = {"to": "to", "hand_over": "handOver"}
 """The request fields that a task token cannot use, with their names in JSON."""
 
 
-async def read_attempt(dispatch: Dispatch, who: Identity) -> AttemptState:
+async def read_attempt(runner: CommandRunner, who: Identity) -> AttemptState:
     """Return the state of the attempt for which a task token was issued. A takeover has an epoch of its own."""
     try:
-        task, *_ = await dispatch("task.get", msgspec.json.encode({"id": who.task}), Caller(who.workspaces[0]))
+        task = await Context(runner, Caller(who.workspaces[0])).commands.task.get(who.task)
     except NotFound:
         return "ended"
     if task.epoch != who.epoch:
@@ -43,9 +38,9 @@ async def read_attempt(dispatch: Dispatch, who: Identity) -> AttemptState:
     return "running" if task.status == "in_progress" else "ended"
 
 
-async def require_attempt(dispatch: Dispatch, who: Identity) -> AttemptState:
+async def require_attempt(runner: CommandRunner, who: Identity) -> AttemptState:
     """Return the state of a task token's attempt, or raise Unauthorized if it has ended."""
-    state = await read_attempt(dispatch, who)
+    state = await read_attempt(runner, who)
     if state == "ended":
         raise Unauthorized(f"this token was for an attempt of {who.task} that has ended")
     return state

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.agents.domains.approvals.model import Question
     from claudebench.agents.domains.halts.halts import HaltInfo
     from claudebench.agents.domains.sessions.model import SessionInfo, SessionTask
-    from claudebench.core.cluster.halts import BudgetUse
+    from claudebench.agents.domains.usage.model import BudgetUse
     from claudebench.core.protection import ProtectionGap
     from claudebench.server.dashboard.agent_rows import AgentRow
     from claudebench.server.dashboard.page import PageRequest

@@ -219,7 +219,7 @@ async def _add_worker_task(call: HookCall, headers: Mapping[bytes, bytes], acces
     who = access.identity
     # The agent of a cancelled task still reports its end and its last tokens.
     if who.task and call.command != "hook.session_end":
-        state = await require_attempt(access.dispatcher.dispatch, who)
+        state = await require_attempt(access.dispatcher, who)
         if call.command in WITH_WORKER_TASK and state == "running":  # in a takeover, the agent has its user
             call.params["workerTask"] = who.task
     elif call.command in WITH_WORKER_TASK:

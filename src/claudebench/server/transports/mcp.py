@@ -298,7 +298,7 @@ async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[
 async def _find_session(access: CallerAccess, clues: SessionClues) -> Session:
     """Return the calling session. Raise Unauthorized for a task token whose attempt has ended."""
     if access.identity.task:
-        await require_attempt(access.dispatcher.dispatch, access.identity)
+        await require_attempt(access.dispatcher, access.identity)
     return await access.find_session(clues)
 
 

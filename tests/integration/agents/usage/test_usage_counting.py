@@ -179,7 +179,7 @@ async def test_counts_that_the_store_did_not_take_are_sent_again(agent: CountedA
         if len(sent) == 1:
             raise Unavailable("the store is away")
 
-    counter = UsageCounter(dispatch, uncounted=Mock())
+    counter = UsageCounter(lambda: Mock(dispatch=dispatch), uncounted=Mock())
     call = HookCall("hook.pre_tool", {"agent": "claude-code"})
     agent.write(agent.line("a"))
     counter.note({"transcript_path": str(agent.transcript)}, call, Caller(metadata=Metadata(session_id=agent.id)))

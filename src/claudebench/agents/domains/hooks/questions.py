@@ -16,7 +16,7 @@ import asyncio
 from collections import OrderedDict, deque
 from contextlib import suppress
 from time import monotonic
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -29,6 +29,7 @@ from claudebench.errors import ClaudeBenchError
 if TYPE_CHECKING:
     from claudebench.agents.guard.model import ToolCall
     from claudebench.agents.protocol.adapter import Dialog
+    from claudebench.client.generated.types import Answer
     from claudebench.core.rpc.context import Context
 
 CALLS_KEPT = 10_000
@@ -167,24 +168,25 @@ class CallQuestions:
         if tool_use_id and (context.identity.member, tool_use_id) in self._in_dialog:
             question, file = self._in_dialog.pop((context.identity.member, tool_use_id))
             with suppress(ClaudeBenchError):
-                ended = await context.call("approval.close", id=question, reason=ANSWERED_THERE)
+                ended = await context.commands.approval.close(question, reason=ANSWERED_THERE)
                 if ended.state != "denied":
                     self._allowed_files.append(file)
                 return question if ended.reason == ANSWERED_THERE else ""
         return ""
 
-    async def _wait_for_answer(self, asked: DecidedCall, call: ToolCall, dialog: AgentDialog, context: Context) -> Any:
+    async def _wait_for_answer(
+        self, asked: DecidedCall, call: ToolCall, dialog: AgentDialog, context: Context
+    ) -> Answer:
         """Open a question and wait for the answer. Close the question if the agent can no longer use an answer."""
-        answer = await context.call(
-            "approval.request",
+        answer = await context.commands.approval.request(
             tool=call.tool,
             params=_params_with_scripts(call, asked.decision),
             cwd=call.cwd or "",
             agent=call.agent or "",
             reason=asked.decision.consequence,
-            ruleId=asked.decision.rule_id or "",
+            rule_id=asked.decision.rule_id or "",
             because=asked.decision.because,
-            allowAlso=_describe_file_approval(asked.decision),
+            allow_also=_describe_file_approval(asked.decision),
         )
         if answer.state != "open":
             return answer
@@ -195,16 +197,16 @@ class CallQuestions:
             if len(self._in_dialog) > CALLS_KEPT:  # a denied call never ends
                 self._in_dialog.popitem(last=False)
         try:
-            answer = await context.call("approval.wait", id=answer.id, timeoutMs=wait_ms)
+            answer = await context.commands.approval.wait(answer.id, timeout_ms=wait_ms)
         except asyncio.CancelledError:
             with suppress(ClaudeBenchError):
-                await context.call("approval.close", id=answer.id, reason=STOPPED)
+                await context.commands.approval.close(answer.id, reason=STOPPED)
             raise
         connection = context.caller.connection
         # Behind a proxy, a closed connection may be a network failure. On a direct one, the agent has stopped waiting.
         if context.is_closed and connection and not connection.is_direct:
             if dialog.kind == "open":  # other agents repeat the call, and find the same question
-                answer = await context.call("approval.close", id=answer.id, reason=DISCONNECTED)
+                answer = await context.commands.approval.close(answer.id, reason=DISCONNECTED)
         elif answer.state == "open" and (dialog.kind != "none" or context.is_closed):
             if not context.is_closed:
                 reason = "the agent asks in its own dialog"
@@ -212,7 +214,7 @@ class CallQuestions:
                 reason = ANSWERED_THERE
             else:
                 reason = STOPPED
-            answer = await context.call("approval.close", id=answer.id, reason=reason)
+            answer = await context.commands.approval.close(answer.id, reason=reason)
         return answer
 
     def _wait_max_ms(self, dialog: AgentDialog) -> int:
@@ -220,7 +222,7 @@ class CallQuestions:
         wait_ms = self._waits_ms[dialog.kind]
         return min(wait_ms, UNATTENDED_WAIT_MS) if dialog.is_unattended else wait_ms
 
-    def _describe_refusal(self, answer: Any, asked: Decision, dialog: AgentDialog) -> str:
+    def _describe_refusal(self, answer: Answer, asked: Decision, dialog: AgentDialog) -> str:
         """Explain to the agent that its question was denied, closed or not yet answered, and what to do next."""
         if answer.state == "denied":
             return f"The user denied this call: {answer.reason or DENIED}"

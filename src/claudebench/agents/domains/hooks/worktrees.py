@@ -21,7 +21,11 @@ from claudebench.agents.guard.paths.path_classes import HOMES
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from claudebench.agents.domains.hooks.model import PreTool
+    from claudebench.client.records.issue import IssueRecord
+    from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.core.rpc.context import Context
 
 SESSIONS_MAX = 1_000
@@ -90,8 +94,8 @@ class SessionWorktrees:
 async def _read_from_task(task_id: str, context: Context) -> TaskWorktree | None:
     """Return the worktree of the task's current attempt, if it has one."""
     try:
-        task = await context.call("task.get", id=task_id)
-        recorded = msgspec.convert(msgspec.json.decode(task.metadata).get("worktree"), RecordedWorktree)
+        task = await context.commands.task.get(task_id)
+        recorded = msgspec.convert(task.metadata.get("worktree"), RecordedWorktree)
     except (NotFound, msgspec.ValidationError):
         return None
     if recorded.epoch != str(task.epoch):
@@ -102,9 +106,10 @@ async def _read_from_task(task_id: str, context: Context) -> TaskWorktree | None
 
 async def _find_repository(task_id: str, context: Context) -> str:
     """Return the `owner/name` of the task's issue or pull request, or '' if it has neither."""
-    records = list((await context.call("issue.list", taskIds=[task_id])).issues.values())
+    page = await context.commands.issue.list(task_ids=[task_id])
+    records: Sequence[IssueRecord | PullRequestRecord] = list(page.issues.values())
     if not records:
-        records = (await context.call("pull_request.list", ids=[task_id])).pull_requests
+        records = (await context.commands.pull_request.list(ids=[task_id])).pull_requests
     return "/".join(records[0].repository.split("/")[-2:]) if records else ""
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING
 
-from claudebench.agents.domains.leases.model import WAIT
 from claudebench.agents.domains.sessions.model import read_text_start
 from claudebench.base.identity import IN_WORKSPACE
 from claudebench.errors import join_names, quote_name, quote_text
@@ -21,6 +20,8 @@ if TYPE_CHECKING:
 
 TITLE_MAX = 60  # characters of a task
 NAMED_MAX = 3  # files or authors
+WAIT = "If nothing else is left to do, end your turn without giving up a task. You get a message when the file is free."
+GIVE_BACK = "If nothing else is left to do, call finish_task with given_back."
 
 
 def describe_unchecked(others: Sequence[str]) -> str:
@@ -32,7 +33,7 @@ def describe_unchecked(others: Sequence[str]) -> str:
     )
 
 
-def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_named: bool) -> str:
+def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_named: bool, last_resort: str) -> str:
     """Return why a session must not change files, and what it can do instead.
 
     Args:
@@ -40,6 +41,7 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
         session: the session that was denied.
         times: how often. Models repeat a call if they read the same answer again.
         is_named: whether the call names the first file, and not only its directory or a glob.
+        last_resort: `WAIT`, or `GIVE_BACK` for an agent that cannot wait.
     """
     first = held[0]
     holder = first.holder
@@ -55,7 +57,7 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
             f"Name your own files instead of a directory or a pattern.{again}"
         )
     if times == 1:
-        return f"{holder} is changing {files}{_purpose(first)}. {_alternatives(first, session)}"
+        return f"{holder} is changing {files}{_purpose(first)}. {_alternatives(first, session, last_resort)}"
     name = " ".join(first.location.absolute.partition(":")[2].splitlines())
     release = f"Only the user can free the file earlier: claudebench agent lease release {shlex.quote(name)}"
     if times == 2:  # noqa: PLR2004 - the second time
@@ -70,7 +72,7 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
     )
 
 
-def _alternatives(held: HeldFile, session: str) -> str:
+def _alternatives(held: HeldFile, session: str, last_resort: str) -> str:
     """Advise a denied session: do other work, ask the holder for the file, or use a worktree of its own."""
     checkout = held.location.checkout.rpartition("/")[2]
     branch = session.replace("/", "-")
@@ -84,10 +86,10 @@ def _alternatives(held: HeldFile, session: str) -> str:
     if _is_foreign(held):
         return f"{advice} {worktree}".rstrip()
     request = f'To ask {held.holder} to hand the file over, call comment_task with to: "{held.holder}".'
-    return f"{advice} {request} {worktree}{WAIT}"
+    return f"{advice} {request} {worktree}{last_resort}"
 
 
-def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None) -> str:
+def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None, last_resort: str = WAIT) -> str:
     """Return instructions for a session in a deadlock. All its sessions read that the same one must give way.
 
     `deadlock` is a cycle of at least two (session, file that it holds). Each session waits for the next one's file, and
@@ -101,13 +103,13 @@ def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None 
     start = f"{denied.holder} is changing {quote_name(denied.location.path)}{_purpose(denied)}. " if denied else ""
     start += f"{join_names(['You', *(name for name, _ in deadlock if name != session)])} wait for each other's files."
     if session != giver:
-        return f"{start} {giver} is asked to hand {path} over to {receiver}, so keep yours. {WAIT}"
+        return f"{start} {giver} is asked to hand {path} over to {receiver}, so keep yours. {last_resort}"
     to = "" if IN_WORKSPACE in receiver else f'to: "{receiver}", '  # no message reaches another workspace
     absolute_path = quote_text(file.absolute.partition(":")[2])
     return (
         f"{start} You began to wait last, so you give way: call comment_task now with {to}handOver: "
         f"{absolute_path} and a text on the state of your changes. They stay in the file. "
-        f"Then leave {path} alone until you get {awaited}. {WAIT}"
+        f"Then leave {path} alone until you get {awaited}. {last_resort}"
     )
 
 
@@ -115,8 +117,7 @@ def describe_discarded(files: Sequence[AuthoredFile]) -> str:
     """Return the question about a call that discards the changes of others."""
     authors = _name_some(file.author for file in files)
     paths = _name_some(quote_name(file.location.path) for file in files)
-    advice = "To keep them, commit them first; to undo only your own changes, edit the file."
-    return f"this discards uncommitted changes that {authors} made to {paths}. {advice}"
+    return f"this discards uncommitted changes that {authors} made to {paths}"
 
 
 def _name_some(names: Iterable[str]) -> str:

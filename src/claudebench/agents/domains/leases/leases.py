@@ -335,9 +335,12 @@ class PathLeases:
             first = taken.denied[0]
             session = context.metadata.instance_id
             times = self._count_denials((context.workspace, session), first)
-            denial = conflicts.describe_denial(taken.denied, session, times, is_named=first.location in part.files)
+            # A worker's agent exits after its turn, so no message could wake it.
+            last_resort = conflicts.GIVE_BACK if request.is_unattended else conflicts.WAIT
+            is_named = first.location in part.files
+            denial = conflicts.describe_denial(taken.denied, session, times, is_named=is_named, last_resort=last_resort)
             if taken.deadlock and first.location in part.files:
-                denial = conflicts.describe_deadlock(taken.deadlock, session.partition(".")[0], first)
+                denial = conflicts.describe_deadlock(taken.deadlock, session.partition(".")[0], first, last_resort)
             return Change(change.position, LeaseAnswer(denial, warnings=[], others=taken.others))
         others = dict.fromkeys(taken.others)
         if request.directories:  # agents that work elsewhere can also have leased files in these checkouts

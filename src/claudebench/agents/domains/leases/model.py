@@ -16,8 +16,6 @@ CHECKED_MAX = 1_000  # of one call
 LISTED_MAX = 1_000
 Path = Annotated[str, Meta(min_length=1, max_length=4096)]
 Paths = Annotated[list[Path], Meta(max_length=CHECKED_MAX)]
-WAIT = "If nothing else is left to do, end your turn without giving up a task. You get a message when the file is free."
-GIVE_BACK = "If nothing else is left to do, call finish_task with given_back."
 NOT_CHECKED = "ClaudeBench could not check whether another agent is changing the same files: read them again first."
 
 
@@ -38,6 +36,7 @@ class TakeLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_
         False
     )
     is_watching: Annotated[bool, Meta(description="The call runs despite a denial, so it waits for no file")] = False
+    is_unattended: Annotated[bool, Meta(description="A worker runs the agent, so it cannot wait for a file")] = False
     discarded: Annotated[
         dict[Path, Literal["tracked", "untracked", "all"]],
         Meta(max_length=CHECKED_MAX, description="Absolute globs below which it discards changes, and of which files"),

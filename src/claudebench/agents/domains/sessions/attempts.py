@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from claudebench.base.identity import Identity
-    from claudebench.core.rpc.task_scope import Dispatch
+    from claudebench.core.rpc.context import CommandRunner
 
 CHECK_EVERY_S = 1.0
 SESSIONS_MAX = 500  # of one attempt, with subagents; a workspace has room for 10,000 instances
@@ -39,13 +39,13 @@ class AttemptSessions:
         self._instances.setdefault(_without_address(who), set()).add(instance)
         self._has_any.set()
 
-    async def run(self, dispatch: Dispatch) -> None:
+    async def run(self, runner: CommandRunner) -> None:
         """End the sessions of ended attempts, until cancelled. Without such sessions, the store is not called."""
         while await self._has_any.wait():
             await asyncio.sleep(CHECK_EVERY_S)
             for who in list(self._instances):
                 with suppress(ClaudeBenchError):  # the next round tries again
-                    if await read_attempt(dispatch, who) == "ended":
+                    if await read_attempt(runner, who) == "ended":
                         await self._end_all(who)
             if not self._instances:
                 self._has_any.clear()

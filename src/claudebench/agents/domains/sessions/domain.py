@@ -55,6 +55,6 @@ DOMAIN = Domain(
     services=_services,
     background=lambda server: {
         "sessions": server[SessionDirectory].run,
-        "sessions of task tokens": lambda: server[SessionDirectory].attempts.run(server[Dispatcher].dispatch),
+        "sessions of task tokens": lambda: server[SessionDirectory].attempts.run(server[Dispatcher]),
     },
 )

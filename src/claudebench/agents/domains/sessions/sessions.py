@@ -126,7 +126,7 @@ async def subagent_end(request: model.SubagentEnd, context: Context, sessions: S
     if "." not in instance:
         return model.EndedSession(released=[])
     ended = await _end(instance, context, sessions, "subagent ended")
-    await context.call("lease.report_turn", step="subagent_end")
+    await context.commands.lease.report_turn("subagent_end")
     return ended
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.agents.protocol.instructions import frame_instruction, without_headings
+from claudebench.base.identity import OWNER
 from claudebench.core.domains.tasks.model import QUEUE_MAX, NewTask, Task
 from claudebench.core.domains.tasks.stored_task import StoredTask, pack_tasks, read_task
 from claudebench.core.rpc.context import Change
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from claudebench.agents.domains.sessions.tool_model import Outcome
+    from claudebench.client.generated import types
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
@@ -236,6 +238,12 @@ def frame_rows(rows: Iterable[Sequence[bytes]]) -> list[str]:
         frame_instruction(_decode_memory(comment).text, code.decode(), colleague.decode())
         for comment, code, colleague in rows
     ]
+
+
+def comments_for(task: types.Task, member: str) -> list[types.TaskComment]:
+    """Return the ordinary comments for this member's agents. A guest's comment goes only to the guest's agents."""
+    ordinary = (comment for comment in task.comments or () if not comment.is_instruction)
+    return [comment for comment in ordinary if comment.guest in {None, member or OWNER}]
 
 
 def earlier_work(handover: Handover) -> str:

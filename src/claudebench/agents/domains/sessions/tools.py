@@ -16,7 +16,13 @@ from claudebench.agents.domains.sessions import tool_model
 from claudebench.agents.domains.sessions.checked_work import WorkInspector
 from claudebench.agents.domains.sessions.reports import RunReports
 from claudebench.agents.domains.sessions.store import SessionStore
-from claudebench.agents.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work, join_lines
+from claudebench.agents.domains.sessions.task_store import (
+    NoFreeTask,
+    SessionTaskStore,
+    comments_for,
+    earlier_work,
+    join_lines,
+)
 from claudebench.agents.protocol.instructions import without_headings
 from claudebench.base.identity import member_of
 from claudebench.base.secrets.redaction import masked
@@ -34,8 +40,8 @@ from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from claudebench.agents.domains.leases.model import PathLease
     from claudebench.agents.domains.sessions.task_store import WrittenText
+    from claudebench.client.generated.types import PathLease
     from claudebench.core.domains.tasks.model import Task
     from claudebench.core.store.origin import Origin
 
@@ -121,14 +127,16 @@ async def next_task(
     You get the most urgent free task, and no other agent gets it. Call this when the user asks for the next task, or
     before you start work that may be on the list. If you have a task already, you get it again with all comments on it.
     """
-    stop = halts.find(context.workspace, context.identity.member) or (await halts.check_budgets(context.call)).reached
+    stop = (
+        halts.find(context.workspace, context.identity.member) or (await halts.check_budgets(context.commands)).reached
+    )
     if stop:
         return tool_model.TakenTask(hint=f"No task can be taken: {stop.notice}. Answer the user now.")
     # An agent that a worker has started always gets that worker's task.
     if worker_task := await _worker_task(context, sessions):
-        task = await context.call("task.get", id=worker_task)
+        task = await context.commands.task.get(worker_task)
         comments = join_lines(
-            f"{comment.by}: {comment.text}" for comment in reversed(task.comments_for(context.identity.member))
+            f"{comment.by}: {comment.text}" for comment in reversed(comments_for(task, context.identity.member))
         )
         details = task.description or ""
         hint = tool_model.FOR_WORKER.format(worker_task)
@@ -222,7 +230,7 @@ async def comment_task(
     written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
     hint = _describe_delivery(written)
     if request.hand_over:  # after the comment is stored, because the agent that is woken for the file must find it
-        released = (await context.call("lease.hand_over", path=request.hand_over)).released
+        released = (await context.commands.lease.hand_over(path=request.hand_over)).released
         hint = (
             HANDED_OVER.format(quote_name(released[0].path))
             if released
@@ -240,7 +248,7 @@ async def list_tasks(
     Call this when the user asks about progress or other agents. To start work, call next_task instead.
     """
     total, rows = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
-    leases = (await context.call("lease.list")).leases
+    leases = (await context.commands.lease.list()).leases
     hint = "To take a free task, call next_task." if rows else "There are none. Add work with add_tasks."
     if worker_task := await _worker_task(context, sessions):
         hint = f"Your worker holds {worker_task} for you. Continue with it, and take no other task."
@@ -285,7 +293,7 @@ async def _find_agent(recipient: str, context: Context) -> str:
     """
     if _AGENT_NAME.fullmatch(recipient):
         return recipient
-    leases: list[PathLease] = (await context.call("lease.list", path=recipient)).leases
+    leases = (await context.commands.lease.list(path=recipient)).leases
     sender = context.metadata.instance_id.partition(".")[0]  # a subagent has the files of its session
     holders = sorted({lease.instance_id for lease in leases} - {sender})
     if not holders:

@@ -10,11 +10,17 @@ from msgspec import Meta
 
 from claudebench.agents.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
 from claudebench.agents.domains.sessions.instructions import InstructionStore
-from claudebench.agents.domains.sessions.task_store import SessionTaskStore, describe_tasks, describe_work, join_lines
+from claudebench.agents.domains.sessions.task_store import (
+    SessionTaskStore,
+    comments_for,
+    describe_tasks,
+    describe_work,
+    join_lines,
+)
 from claudebench.agents.domains.sessions.tool_model import FOR_WORKER
 from claudebench.agents.undo.snapshots import Snapshots
 from claudebench.core.cluster.halts import Halts
-from claudebench.core.domains.tasks.model import TaskComment, TaskId, task_number
+from claudebench.core.domains.tasks.model import TaskId, task_number
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
@@ -89,9 +95,9 @@ async def session_start(  # noqa: PLR0917 - the services
 
 async def _describe_worker_task(task_id: str, context: Context) -> str:
     """Return the instructions for an agent that a worker has started, and its task's comments, newest first."""
-    comments: list[TaskComment] = []
+    comments = []
     with suppress(ClaudeBenchError):  # a deleted task, or an open circuit
-        comments = (await context.call("task.get", id=task_id)).comments_for(context.identity.member)
+        comments = comments_for(await context.commands.task.get(task_id), context.identity.member)
     lines = (f"- {comment.by} commented: {comment.text}" for comment in reversed(comments))
     return join_lines((FOR_WORKER.format(task_id), *lines))
 
@@ -108,19 +114,18 @@ async def stop(
     instance = request.instance_id or context.metadata.instance_id
     snapshots.end(context.workspace, instance)  # close the undo records of calls that never reported their end
     may_continue = instance and not halts.find(context.workspace, context.identity.member)
-    may_offer = may_continue and not (await halts.check_budgets(context.call)).reached
+    may_offer = may_continue and not (await halts.check_budgets(context.commands)).reached
     if may_offer:
-        taken = await context.call("hook.take_instructions", instanceId=instance)
+        taken = await context.commands.hook.take_instructions(instance_id=instance)
         if taken.context:
             return TaskOffer(taken.context)
     origin = context.origin(instance)
     task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_offer else None
     if not task:
-        reply = await context.call(
-            "lease.report_turn",
-            step="stop" if may_continue else "abort",
-            turnId=request.turn_id,
-            backgroundTasks=request.background_tasks,
+        reply = await context.commands.lease.report_turn(
+            "stop" if may_continue else "abort",
+            turn_id=request.turn_id,
+            background_tasks=request.background_tasks,
         )
         return TaskOffer(reply.advice)
     return TaskOffer(

@@ -86,7 +86,7 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
         server = store.connection.idle
         if monotonic() >= next_read_s or not server.is_idle or server.has_routine_writes:
             halt = halts.find(context.workspace, context.identity.member)
-            is_halted = bool(halt or (await halts.check_budgets(context.call)).reached)
+            is_halted = bool(halt or (await halts.check_budgets(context.commands)).reached)
             latest = await store.check(origin, request.prompt_id, is_halted=is_halted)
             next_read_s = monotonic() + server.pause_s
         return latest

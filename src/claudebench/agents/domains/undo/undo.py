@@ -298,7 +298,7 @@ async def _build_selection(
     leased = {}
     # If the store is down, continue without leases. The undo still checks each file just before writing it.
     with suppress(ClaudeBenchError):
-        reply = await context.call("lease.list", allWorkspaces=True)
+        reply = await context.commands.lease.list(all_workspaces=True)
         for lease in reply.leases:
             if lease.checkout.startswith(f"{checkouts.host}:"):
                 _host, _, root = lease.checkout.partition(":")

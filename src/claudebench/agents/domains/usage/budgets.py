@@ -16,11 +16,12 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.agents.domains.usage.counter import UsageCounter
+from claudebench.agents.domains.usage.model import BudgetUse
 from claudebench.agents.domains.usage.store import UsageStore
 from claudebench.agents.domains.usage.uncounted import UncountedAgents
 from claudebench.base.amounts import Amount
 from claudebench.base.identity import member_of
-from claudebench.core.cluster.halts import TOPIC, BudgetCheck, BudgetUse, Halts
+from claudebench.core.cluster.halts import TOPIC, Halts
 from claudebench.core.domains.tasks.model import TaskId, task_number
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.protection import ProtectionGap
@@ -74,6 +75,17 @@ class BudgetLimit(EventPayload):
     member: str
 
 
+class BudgetCheck(msgspec.Struct, omit_defaults=True):
+    """The budget that stops an agent, and the warnings that the agent has not read yet.
+
+    For a worker, `uncounted` has a notice for each agent of its task that a budget cannot stop.
+    """
+
+    reached: BudgetUse | msgspec.UnsetType = msgspec.UNSET
+    warnings: list[str] = []
+    uncounted: list[str] = []
+
+
 class BudgetList(msgspec.Struct, omit_defaults=True):
     """The budgets that cover the caller's agents, and how much today and the sessions' tasks have used."""
 
@@ -101,13 +113,13 @@ async def set_budgets(request: SetBudgets, context: Context, halts: Halts) -> Bu
         context.has_changed = True
         await _emit_event(halts, context, "budget.changed", BudgetLimit(kind, text, member))
     await halts.servers.confirm(TOPIC)  # wait until the servers have reloaded the budgets
-    return msgspec.convert(await context.call("budget.get"), BudgetList)
+    return msgspec.convert(msgspec.to_builtins(await context.commands.budget.get()), BudgetList)
 
 
 @handler("budget.raise", right="person", policy=UNLIMITED)
 async def raise_budget(request: RaiseBudget, context: Context, halts: Halts, usage: UsageStore) -> BudgetLimit:
     """Give a task, or today, its full budget again, counted from now. A task that was waiting for this resumes."""
-    task = None if request.id == "day" else await context.call("task.get", id=request.id)
+    task = None if request.id == "day" else await context.commands.task.get(request.id)
     member = "" if context.is_operator else context.identity.member
     uses = await _measure(halts, usage, context.workspace, member, task_number(task.id) if task else 0)
     raised = BudgetLimit(request.id, "none", member)
@@ -125,7 +137,7 @@ async def raise_budget(request: RaiseBudget, context: Context, halts: Halts, usa
         elif use.used >= use.limit:
             raise Conflict(f"{use.notice}, and only an operator can raise it")
     if task and task.question and task.question.kind == "budget":  # resume it even if the budget was removed since
-        await context.call("task.answer", id=task.id, epoch=task.epoch, text="The budget was raised. Continue.")
+        await context.commands.task.answer(task.id, epoch=task.epoch, text="The budget was raised. Continue.")
     elif raised.limit == "none":
         raise Conflict(f"you have set no budget that covers {request.id}; see: claudebench budget")
     return raised
@@ -145,7 +157,7 @@ async def get_budgets(  # noqa: PLR0917 - the services
     limits = _list_limits(halts, member)
     uses = await _measure(halts, usage, context.workspace, member)
     if limits:
-        reply = await context.call("session.list", allWorkspaces=True)
+        reply = await context.commands.session.list(all_workspaces=True)
         for session in reply.sessions:
             if session.task and member_of(session.instance_id) == member:
                 uses |= await _measure(halts, usage, session.workspace, member, task_number(session.task.id))

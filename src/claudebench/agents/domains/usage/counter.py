@@ -25,17 +25,18 @@ from claudebench.agents.programs.transcript_watch import USAGE_EVENT
 from claudebench.agents.protocol.transcripts import MISSING, TEXT_MAX, Transcript, find_reader
 from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.base.timeouts import DEFAULT_TIMEOUTS, Timeouts
+from claudebench.core.rpc.context import Context
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError, InvalidParams
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Callable, Iterable
 
     from claudebench.agents.domains.usage.uncounted import UncountedAgents
     from claudebench.agents.protocol.adapter import HookCall
     from claudebench.agents.protocol.transcripts import UsageReader
-    from claudebench.core.rpc.context import Caller
+    from claudebench.core.rpc.context import Caller, CommandRunner
 
 EVENT_FIELD = "claudebench_usage"  # the field in which a hook event carries its own usage report
 REREAD_AFTER_S = 1.0
@@ -121,12 +122,12 @@ class UsageCounter:
 
     def __init__(
         self,
-        dispatch: Callable[[str, bytes, Caller], Awaitable[Any]],
+        runner: Callable[[], CommandRunner],
         uncounted: UncountedAgents,
         timeouts: Timeouts = DEFAULT_TIMEOUTS,
     ) -> None:
-        """Create the counter. `dispatch` runs a command, given its name, its JSON parameters and the caller."""
-        self._dispatch = dispatch
+        """Create the counter. `runner` returns the dispatcher."""
+        self._runner = runner
         self.uncounted = uncounted
         self._wait_s = timeouts.usage_count_s
         self._sessions: dict[str, CountedSession] = {}  # the most recent one last
@@ -191,9 +192,7 @@ class UsageCounter:
             return
         if session.params["workerTask"]:  # its worker stops the process
             return
-        params = msgspec.json.encode({"taskId": entry.owner.task or None})
-        inner_caller = msgspec.structs.replace(session.caller, transport="")
-        check, *_ = await self._dispatch("budget.check", params, inner_caller)
+        check = await Context(self._runner(), session.caller).commands.budget.check(task_id=entry.owner.task or None)
         entry.polls_over_budget = bool(check.reached and session.polls)  # a hook can have arrived meanwhile
 
     def start(self, session: CountedSession) -> None:
@@ -316,7 +315,8 @@ class UsageCounter:
         """Send the oldest report, and return False if it must be retried. An invalid one is replaced by INVALID."""
         report, turn = session.reports[0]
         try:
-            await self._dispatch("usage.report", msgspec.json.encode(report | session.params), session.caller)
+            # The report is the agent's unchecked JSON, which only the command validates.
+            await self._runner().dispatch("usage.report", msgspec.json.encode(report | session.params), session.caller)
         except InvalidParams as error:
             _warn("the usage of a session was not counted", error=error.message)
             if report is not INVALID:

@@ -12,25 +12,25 @@ from claudebench.core.cluster.halts import Halts
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.protection import ProtectionGaps
-from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.dispatcher import Dispatcher
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from claudebench.agents.domains.sessions.model import SessionInfo
+    from claudebench.client.generated.types import SessionInfo
     from claudebench.core.domain import Services
 
 
 def _services(server: Services) -> Iterable[object]:
     async def list_sessions(workspace: str) -> list[SessionInfo]:
-        reply, *_ = await server[Dispatcher].dispatch("session.list", b"{}", Caller(workspace))
-        return list(reply.sessions)
+        reply = await Context(server[Dispatcher], Caller(workspace)).commands.session.list()
+        return reply.sessions
 
     uncounted = UncountedAgents(server[Halts], list_sessions)
     server[ProtectionGaps].add_source(uncounted.find)
     counter = UsageCounter(
-        lambda *call: server[Dispatcher].dispatch(*call),  # noqa: PLW0108 - it is created later
+        lambda: server[Dispatcher],  # it is created later
         uncounted,
         server.settings.timeouts,
     )

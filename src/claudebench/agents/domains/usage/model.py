@@ -132,3 +132,19 @@ class UsageList(msgspec.Struct):
     total: UsageRow
     rows: list[UsageRow]
     limits: list[AgentLimit]
+
+
+class BudgetUse(msgspec.Struct, rename="camel"):
+    """The use of a daily budget (its `id` is `day`) or of a task's budget.
+
+    `amount` is the configured budget as text. `used` and `limit` are tokens or millionths of a dollar.
+    """
+
+    workspace: str
+    id: str
+    member: str
+    amount: str
+    used: int
+    limit: int
+    notice: str
+    next_step: str

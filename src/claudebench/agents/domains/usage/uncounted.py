@@ -21,7 +21,7 @@ from claudebench.core.protection import ProtectionGap
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from claudebench.agents.domains.sessions.model import SessionInfo
+    from claudebench.client.generated.types import SessionInfo
     from claudebench.core.cluster.halts import Halts
     from claudebench.core.rpc.context import Caller
 

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from claudebench.agents.guard.facts.argv import Arguments
+    from claudebench.agents.guard.model import DiscardedFiles
     from claudebench.agents.guard.paths.call_paths import PathClassifier
     from claudebench.base.shell import ShellCommand
 
@@ -75,7 +76,7 @@ class ChangedFiles:
         self.files: dict[str, None] = {}
         self.globs: dict[str, None] = {}
         # Glob -> the files that lose uncommitted changes: tracked, untracked or all.
-        self.discarded: dict[str, str] = {}
+        self.discarded: dict[str, DiscardedFiles] = {}
         self.destroyed: dict[tuple[str, str], None] = {}  # the same as (glob, kind) pairs, without stashed changes
 
     def add_command(self, command: ShellCommand) -> None:
@@ -471,17 +472,17 @@ def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[Pa
     yield from (PathChange(path, "staged") for path in operands)
 
 
-def _discarded(command: ShellCommand) -> tuple[list[str], str]:
+def _discarded(command: ShellCommand) -> tuple[list[str], DiscardedFiles]:
     """Return the paths whose uncommitted changes a command discards, and of which files: tracked, untracked or all."""
     find_changes = _CHANGE_FINDERS[command.program]
     is_deleting_find = find_changes is _changed_by_find and not {"-delete", "rm"}.isdisjoint(command.words)
     if find_changes is _removed or is_deleting_find:
         return [change.path for change in find_changes(command)], "all"
     is_git = command.program == "git" and not _DISCARDING.isdisjoint(command.words)
-    return _discarded_by_git(command) if is_git else ([], "")
+    return _discarded_by_git(command) if is_git else ([], "tracked")
 
 
-def _discarded_by_git(command: ShellCommand) -> tuple[list[str], str]:
+def _discarded_by_git(command: ShellCommand) -> tuple[list[str], DiscardedFiles]:
     """Return the paths whose changes a git command discards, and of which files: tracked, untracked or all."""
     arguments = read_arguments(command.words, _GIT_VALUES)
     verb, *paths = arguments.operands or [""]
@@ -494,7 +495,7 @@ def _discarded_by_git(command: ShellCommand) -> tuple[list[str], str]:
             paths = []
         elif paths[:1] == ["push"]:
             paths = paths[1:]
-        kind = "all" if has("-u --include-untracked -a --all") else "tracked"
+        kind: DiscardedFiles = "all" if has("-u --include-untracked -a --all") else "tracked"
         return paths or [_CHECKOUT_ROOT], kind
     if verb == "clean" and not has("-n --dry-run"):
         return paths or ["."], "untracked"

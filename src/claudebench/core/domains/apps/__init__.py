@@ -7,7 +7,7 @@ limits below prevent mistakes, not attacks:
 - Commands are named `<app>.<verb>`, `<app>.<noun>.<verb>` or `x.<app>.<verb>`. The domains of ClaudeBench are reserved.
 - Keys begin with `cb:{workspace}:x:<app>:`. `lua_check` rejects a script that could reach any other key.
 - Events are named `x.<app>.*` and must be declared.
-- An app calls other domains through `Context.call`, not through their stores.
+- An app calls other domains through `Context.commands`, not through their stores.
 - A handler that raises, times out or returns an undeclared type fails its own request only (`runner`). A handler that
   blocks the event loop delays all requests; the server logs its name.
 

@@ -235,7 +235,7 @@ def _add_command(
         elif dependency is not Context:
             raise SettingsError(
                 f"{source}: {command.name} has a parameter of type {dependency!r}. A handler of an app can take a "
-                "Context and its own store; use context.call for other domains."
+                "Context and its own store; use context.commands for other domains."
             )
     sources[command.name] = source
     apps.commands.append(isolate_command(command))

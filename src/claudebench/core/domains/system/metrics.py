@@ -342,14 +342,14 @@ def _describe(name: str, url: str, measured: dict[str, ServerMeasurements]) -> m
 
 
 async def _read_backlog(context: Context) -> model.Backlog:
-    backlog = await context.call("task.backlog")
+    backlog = await context.commands.task.backlog()
     unserved = sum(queue.tasks for queue in backlog.unserved)
     return model.Backlog(backlog.pending, backlog.in_progress, backlog.waiting_ms, backlog.blocked, unserved)
 
 
 async def _read_balance(context: Context) -> model.LoadBalance:
     """Return how evenly the held tasks are spread over the workspace's live instances."""
-    listed = await context.call("instance.list", limit=INSTANCES_MAX)
+    listed = await context.commands.instance.list(limit=INSTANCES_MAX)
     held = [instance.held for instance in listed.instances if instance.state != "OFFLINE"]
     count = max(len(held), 1)
     total = sum(held)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -21,6 +22,10 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.errors import Conflict, NotFound
+
+if TYPE_CHECKING:
+    from claudebench.core.domains.instances.model import Instances
+    from claudebench.core.domains.tasks.model import TaskPage
 
 STATE_LIMIT = 10
 WORKSPACES_SHOWN = 50
@@ -60,8 +65,9 @@ async def health(
 @handler("system.get_state", right="read", consistency=Consistency.LINEARIZABLE, changes=False, policy=COSTLY)
 async def get_state(request: EmptyRequest, context: Context, log: EventLog) -> model.WorkspaceState:  # noqa: ARG001
     """Return the newest tasks and events of the workspace and its instances, at most ten of each."""
-    page = await context.call("task.list", limit=STATE_LIMIT)
-    listed = await context.call("instance.list", limit=STATE_LIMIT)
+    # The reply contains these results unchanged, so it needs the server's own types.
+    page: TaskPage = await context.call("task.list", limit=STATE_LIMIT)
+    listed: Instances = await context.call("instance.list", limit=STATE_LIMIT)
     events = await log.recent(context.workspace, STATE_LIMIT)
     return model.WorkspaceState(page.tasks, listed.instances[:STATE_LIMIT], list(events))
 
@@ -97,7 +103,7 @@ async def metrics(  # noqa: PLR0917 - the services
     servers: Servers,
 ) -> model.Metrics:
     """Return task counts, and what one or all servers measured since their start, such as latencies and errors."""
-    tasks = msgspec.to_builtins(await context.call("task.count"))
+    tasks = msgspec.to_builtins(await context.commands.task.count())
     _, events = await log.position(context.workspace)
     measured = [collector.measurements()]
     server = server_of(servers.name) if request.scope == "server" else ""  # '' selects the whole fleet

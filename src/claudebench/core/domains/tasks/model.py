@@ -10,7 +10,6 @@ import msgspec
 from msgspec import UNSET, Meta, Raw, UnsetType
 
 from claudebench.base.agent_choice import CHOICE_CHARACTERS_MAX, parse_agent
-from claudebench.base.identity import OWNER
 from claudebench.client.worker.job import OutputKind
 from claudebench.core.domains.instances.model import (
     DELAY_MAX_MS,
@@ -553,11 +552,6 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     ) = UNSET
     correlation_id: str | UnsetType = UNSET
     traceparent: str | UnsetType = UNSET
-
-    def comments_for(self, member: str) -> list[TaskComment]:
-        """Return the ordinary comments for this member's agents. A guest's comment goes only to the guest's agents."""
-        ordinary = (comment for comment in self.comments or () if not comment.is_instruction)
-        return [comment for comment in ordinary if comment.guest in {UNSET, member or OWNER}]
 
 
 class TaskPage(msgspec.Struct, rename="camel"):

@@ -398,7 +398,7 @@ async def why(
         reply.next_step = "claudebench event delivery resume"
         reply.explanation += f" Subscribers get no events, because deliveries are paused: {pause.state.reason}."
     if reply.reason in CLAIMABLE or reply.status == "in_progress":
-        budgets = await halts.check_budgets(context.call, taskId=reply.id)
+        budgets = await halts.check_budgets(context.commands, task_id=reply.id)
         if exhausted := budgets.reached:
             reply.next_step = exhausted.next_step
             if exhausted.next_step not in reply.explanation:  # a worker's pause may name the budget already
