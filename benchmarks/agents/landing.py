@@ -27,7 +27,8 @@ from claudebench import AsyncClient
 from claudebench.base.machine.project import Project
 from claudebench.bench.scratch_project import CLAUDEBENCH, ScratchProject
 from claudebench.testing import serve
-from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.landing import LandingSeries
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import LANDED
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -78,17 +79,6 @@ class RebuildTimes(NamedTuple):
 
     ours_s: float
     git_s: float
-
-
-class EvictionPrinter:
-    """The `QueueReporter` of the rebuilds. They should have nothing to report."""
-
-    def set_check(self, description: str) -> None:
-        """Do nothing, because the rebuilds have no check."""
-
-    def announce(self, event: str, text: str) -> None:
-        """Print an event."""
-        print(f"{event}: {text}")
 
 
 def create_project(folder: Path, options: argparse.Namespace, chance: random.Random) -> ScratchProject:
@@ -177,15 +167,17 @@ def verify_series(project: ScratchProject, task_ids: list[str], shared: str) -> 
             sys.exit(f"the series has {name} of {found_ids}, but should have those of {task_ids}")
 
 
-async def time_rebuild(project: ScratchProject, queue: MergeQueue, after: str) -> RebuildTimes:
+async def time_rebuild(project: ScratchProject, worktrees: Worktrees, client: AsyncClient, after: str) -> RebuildTimes:
     """Replay the commits that follow `after` on the target: first with git on a detached HEAD, then with the queue."""
     project.shell(f"git switch -q --detach {LANDED}")
     began = perf_counter()
     project.shell(f"git rebase -q -X theirs --onto main {after}")  # without -X, it would stop at the changelog
     git_s = perf_counter() - began
     project.shell("git switch -q main")
+    # A new repository has empty caches, like that of a command. The rebuild should have nothing to report.
+    landing = LandingSeries(open_repository(worktrees), client, announce=print)
     began = perf_counter()
-    await queue.rebuild()
+    await landing.rebuild()
     return RebuildTimes(perf_counter() - began, git_s)
 
 
@@ -197,14 +189,13 @@ async def measure_rebuilds(project: ScratchProject, client: AsyncClient, options
     moves = []
     drops = []
     for _ in range(min(options.rounds, len(task_ids) - 1)):
-        # Each rebuild gets a new queue, whose caches are empty like those of a command.
         project.shell("echo more >> notes && git add notes && git commit -qm 'Add a note'")
-        moves.append(await time_rebuild(project, MergeQueue(worktrees, client, EvictionPrinter()), after="main~"))
+        moves.append(await time_rebuild(project, worktrees, client, after="main~"))
         verify_series(project, task_ids, options.shared)
 
         first_commit, _ = project.find_commits(f"main..{LANDED}")[0]
         await client.call("change.drop", id=task_ids.pop(0))
-        drops.append(await time_rebuild(project, MergeQueue(worktrees, client, EvictionPrinter()), after=first_commit))
+        drops.append(await time_rebuild(project, worktrees, client, after=first_commit))
         verify_series(project, task_ids, options.shared)
     if moves:
         print_rebuilds("target moved", moves)

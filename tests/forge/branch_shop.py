@@ -19,7 +19,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord, PullRequestState
 from claudebench.client.worker.job import AskUser, Job, ReleaseTask, SplitTask
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramRunner
 from claudebench.work.runner.queues import PullRequestMode
@@ -51,7 +51,7 @@ class BranchShop(Backlog):
         self.host = self.add_remote()
         self.web = self.clone("web")
         self.user = user
-        self.records = PullRequestRecords(user.call)
+        self.records = PullRequestRecords(user)
 
     async def start_worker(self, clone: Path | None = None, *, has_option: bool = True, setup: str = "") -> None:
         """Replace the worker by one that remembers nothing."""
@@ -61,9 +61,11 @@ class BranchShop(Backlog):
         pool = ProgramPool([ConversingProgram([*self.program[1:3], ". ~/script"])], self.user, reporter.announce)
         variables = {"CLAUDEBENCH_URL": self.user.url, "CLAUDEBENCH_WORKSPACE": self.user.workspace}
         programs = ProgramRunner(pool=pool, client=self.user, variables=variables)
-        self.runner = MergeQueueRunner(programs, worktrees, MergeQueue(worktrees, self.user, reporter), reporter, 2)
+        self.runner = MergeQueueRunner(
+            programs, worktrees, open_repository(worktrees), reporter, 2, opens_pull_requests=has_option
+        )
         if has_option:
-            self.runner.queues.mode = PullRequestMode("example.com/acme/shop", self.user.call)
+            self.runner.queues.mode = PullRequestMode("example.com/acme/shop", self.user)
 
     async def run(self, script: str) -> list[str]:
         """Run the ready tasks with a script as their agent, and return how each attempt has ended."""

@@ -19,6 +19,7 @@ from tests.support.gitea import WRITER
 from tests.support.stores import python_path
 from tests.support.timeouts import timeouts_env
 
+from claudebench.client.generated.async_commands import AsyncCommands
 from claudebench.work.forge.issues.records import find_by_number
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
@@ -82,14 +83,14 @@ class ForgeWorker:
         self.process.wait()
 
 
-class ForgeUser:
+class ForgeUser(AsyncCommands):
     """The person who runs ClaudeBench. `seen` has everything that agents and checks have received."""
 
     def __init__(self, home: Path, hosted: HostedRepository, server: Server, client: RawClient) -> None:
         self.home = home
         self.hosted = hosted
         self.server = server
-        self.records = PullRequestRecords(self.call)
+        self.records = PullRequestRecords(self)
         self.token = hosted.gitea.tokens[WRITER]
         self.seen = home / "seen"
         self.workers: list[ForgeWorker] = []
@@ -163,7 +164,7 @@ class ForgeUser:
     async def task_of(self, issue: int) -> str:
         """Wait for an issue's task, and return its id."""
         repository = self.hosted.url.removeprefix("http://")
-        record = await self.wait_for(lambda: find_by_number(self.call, repository, issue))
+        record = await self.wait_for(lambda: find_by_number(self, repository, issue))
         return str(record.task_id)
 
     async def wait_for_task(self, task_id: str, condition: Callable[[dict[str, Any]], object]) -> None:

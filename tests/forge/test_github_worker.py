@@ -27,6 +27,7 @@ from claudebench.work.forge.issues.sync import IssueSync
 from claudebench.work.forge.pulls.branches import PullRequestBranches
 from claudebench.work.forge.pulls.sync import PullRequestSync
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -113,8 +114,8 @@ async def test_an_idle_hour_costs_no_quota(
         AsyncClient(server.url, workspace=backlog.address[-1], token=server.operator_token) as user,
         connect(github.repository, "github", token_of(WRITER)) as forge,
     ):
-        issues = IssueSync(forge, user.call, label=LABEL, mask=str, report=report)
-        branches = PullRequestBranches(worktrees, user, Mock())
+        issues = IssueSync(forge, user, label=LABEL, mask=str, report=report)
+        branches = PullRequestBranches(open_repository(worktrees), user, Mock(), user)
         branches.forge = forge
         async with aclosing(PullRequestSync(user, forge, branches, report, open_max=5)) as pulls:
 
@@ -131,7 +132,7 @@ async def test_an_idle_hour_costs_no_quota(
             start = await count_replies(minutes=2)
             report.reset_mock()
             hour = await count_replies(minutes=60)
-        records = await PullRequestRecords(user.call).list_active(github.repository.key)
+        records = await PullRequestRecords(user).list_active(github.repository.key)
     assert [(record.state, record.ci) for record in records] == [("open", "passed")] * 5
     report.assert_not_called()
     assert (start[200], hour) == (44, {304: 2172})  # docs/reference/forges.md has these figures

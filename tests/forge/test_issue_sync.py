@@ -51,7 +51,7 @@ class FollowedTracker:
         """Return a worker that has just started."""
         return IssueSync(
             self.forge,
-            self.user.call,
+            self.user,
             label=label,
             mask=lambda text: text.replace("hunter2", "masked"),
             report=lambda *words: self.lines.append(" ".join(words).strip()),
@@ -138,7 +138,7 @@ async def test_own_merge_cancels_nothing(tracker: FollowedTracker, hosted: Hoste
     for number in (hosted.open_issue("merged"), hosted.open_issue("open")):
         await tracker.worker().run_pass()
         held = await tracker.claim()
-        records = PullRequestRecords(tracker.user.call)
+        records = PullRequestRecords(tracker.user)
         record = await records.assign(held["id"], held["epoch"], tracker.forge.repository.key, "main")
         assert record
         hosted.commit(record.branch, {f"file{number}": "a"})
@@ -300,12 +300,12 @@ async def test_label_withdraws_and_revives_pull_request(forge_user: ForgeUser) -
     assert hosted.read("wanted", second.branch) == "work"
 
     async def is_withdrawn() -> bool:
-        return not await list_open_issues(forge_user.call, second.repository)
+        return not await list_open_issues(forge_user, second.repository)
 
     hosted.close(second.number)
     hosted.remove_label(number)
     await forge_user.wait_for(is_withdrawn)
     await forge_user.pull_of(first.task_id, "closed")
     hosted.add_label(number)
-    revived = await forge_user.wait_for(lambda: list_open_issues(forge_user.call, second.repository))
+    revived = await forge_user.wait_for(lambda: list_open_issues(forge_user, second.repository))
     assert revived[number].task_status == "cancelled"

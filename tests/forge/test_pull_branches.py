@@ -302,7 +302,7 @@ async def test_a_running_worker_continues_after_the_repairs_merge(
     monkeypatch.setattr("claudebench.work.runner.runner.REPAIR_CHECK_FIRST_S", 0)
     shop.commit("main", {"bad": ""})
     loop = Mock()
-    TargetRepair(shop.runner).begin(loop, "t-1", Mock())
+    TargetRepair(shop.runner, announce=Mock()).begin(loop, "t-1", Mock())
     await shop.wait_for_file("checks")
     assert loop.only_task == "t-1"
 
@@ -338,15 +338,3 @@ async def test_a_reviewers_commit_that_the_agent_merges_is_not_its_work(shop: Br
 
     assert await shop.revise(f"{push}; git pull -q --no-rebase origin {branch}; echo two > new") == ["completed"]
     assert (shop.show(branch, "new"), shop.show(branch, WORKFLOW)) == ("two", "on: push")
-
-
-async def test_old_trial_merges_are_forgotten(shop: BranchShop, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A queue that lives while its target moves keeps only the latest ones."""
-    monkeypatch.setattr("claudebench.work.merge_queue.pull_branch.series.TRIALS_MAX", 1)
-    await shop.open("echo one > new")
-    queue = await shop.runner.queues.branches.open_queue(await shop.record())
-    old_tip = await queue.tip()
-    shop.commit("main", {"other": ""})
-
-    assert queue.has_unchecked_work(await queue.tip())
-    assert not queue.has_unchecked_work(old_tip)

@@ -90,7 +90,7 @@ async def polled(shop: BranchShop, hosted: HostedRepository) -> AsyncIterator[Po
     repository = ForgeRepository(hosted.gitea.url, *hosted.full_name.split("/"))
     async with connect(repository, "gitea", hosted.gitea.tokens[WRITER]) as forge:
         await shop.start_worker(hosted.clone(shop.home / "clone"))
-        shop.runner.queues.mode = PullRequestMode(repository.key, shop.user.call)
+        shop.runner.queues.mode = PullRequestMode(repository.key, shop.user)
         shop.runner.queues.branches.forge = forge
         opened = PolledShop(shop, hosted, forge)
         yield opened
@@ -314,7 +314,7 @@ async def test_unwanted_work_is_closed(polled: PolledShop, shop: BranchShop, hos
     """A closed issue and a drop each close their pull request, also while another one has an error."""
     hosted.commit("main", {".gitea/pull_request_template.md": "## Ticket\n"})
     hosted.open_issue("Add a file")
-    issues = IssueSync(polled.forge, shop.user.call, label=LABEL, mask=str, report=polled.note)
+    issues = IssueSync(polled.forge, shop.user, label=LABEL, mask=str, report=polled.note)
     await issues.run_pass()
     await shop.run("touch new; echo 'feat: add it'")
     await polled.land()
@@ -446,13 +446,13 @@ async def test_a_removed_commit_stays_removed(polled: PolledShop, hosted: Hosted
 async def test_another_server_leaves_the_issue(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """A colleague's server, or one that has lost its data, does not repeat the work of an open pull request."""
     hosted.open_issue("Add a file")
-    await IssueSync(polled.forge, shop.user.call, label=LABEL, mask=str, report=polled.note).run_pass()
+    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, report=polled.note).run_pass()
     await shop.run("touch new")
     await polled.poll()
     hosted.open_issue("Add another")
 
     async with AsyncClient(**shop.user.options() | {"workspace": "colleague"}) as other:
-        await IssueSync(polled.forge, other.call, label=LABEL, mask=str, report=polled.note).run_pass()
+        await IssueSync(polled.forge, other, label=LABEL, mask=str, report=polled.note).run_pass()
         [task] = (await other.call("task.list"))["tasks"]
 
     assert "Add another" in task["text"]
@@ -462,7 +462,7 @@ async def test_another_server_leaves_the_issue(polled: PolledShop, shop: BranchS
 async def test_a_reviewer_can_end_a_question(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """A task with an issue also continues after a review, or a reply on its pull request."""
     hosted.open_issue("Add a file")
-    await IssueSync(polled.forge, shop.user.call, label=LABEL, mask=str, report=polled.note).run_pass()
+    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, report=polled.note).run_pass()
     await shop.run("touch new")
     await polled.poll()
     hosted.set_status(hosted.head(2), "failure")

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from claudebench.client.records.change import change_id_of
 from claudebench.client.records.pull_request import PullRequestRecord, PullRequestState
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import LANDED
 
@@ -105,7 +106,7 @@ async def add_landed(client: RawClient, text: str, change: Any) -> str:
 
 async def add_pull_request(user: RawClient) -> PullRequestRecord:
     """Add a completed task whose pull request is open, with passed CI. This needs a user's own token."""
-    records = PullRequestRecords(user.call)
+    records = PullRequestRecords(ForwardedCommands(user.call))
     held = await begin_task(user, "Accept durations")
     record = await records.assign(held["id"], held["epoch"], "github.com/acme/shop", "main")
     assert record

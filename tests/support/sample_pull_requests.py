@@ -9,6 +9,7 @@ from tests.support.sample_changes import WORKER, sample_change
 
 from claudebench.client.records.change import change_id_of
 from claudebench.client.records.pull_request import PullRequestState
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.work.forge.api.model import ForgeRepository
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
@@ -30,7 +31,7 @@ async def add_pull_request(client: RawClient, number: int, ci: CiState) -> None:
     """Complete the next task, and record its open pull request."""
     await client.call("system.register", instanceId=WORKER, roles=[], deadAfterMs=3_600_000)
     task = (await client.call("task.claim", instanceId=WORKER))["task"]
-    records = PullRequestRecords(client.call)
+    records = PullRequestRecords(ForwardedCommands(client.call))
     record = await records.assign(task["id"], task["epoch"], SHOP.key, "main")
     assert record
     commit = f"{number:040x}"

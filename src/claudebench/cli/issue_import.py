@@ -14,6 +14,7 @@ from claudebench.cli import output
 from claudebench.cli.caller import require_user
 from claudebench.cli.client import SESSION_VARIABLE
 from claudebench.client.records.issue import UnapprovedText, describe_ended_task
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized, count_noun
 from claudebench.work.forge.api.discovery import open_issue_forge, parse_issue_url
 from claudebench.work.forge.api.model import ForgeError, ForgeThread
@@ -83,6 +84,7 @@ async def _import(client: TerminalClient, repository: ForgeRepository, number: i
     async def call(method: str, /, **params: Any) -> Any:
         return await asyncio.to_thread(client.call, method, **params)
 
+    server = ForwardedCommands(call)
     git = Git(Path.cwd())
     async with open_issue_forge(git, repository) as forge:
         repository = forge.repository  # after a rename, this has the former key
@@ -93,9 +95,9 @@ async def _import(client: TerminalClient, repository: ForgeRepository, number: i
             raise Conflict(f"{repository.full_name}#{number} is closed; reopen it first")
         comments = without_answers(await forge.list_comments(ForgeThread(number)))
     is_foreign = not await _is_only_remote(git, repository)
-    update = await import_issue(call, repository, issue, comments, isPinned=True, isForeign=is_foreign)
+    update = await import_issue(server, repository, issue, comments, is_pinned=True, is_foreign=is_foreign)
     for dependency in find_dependencies(issue.body):
-        if not await find_by_number(call, repository.key, dependency):
+        if not await find_by_number(server, repository.key, dependency):
             output.print_note(f"#{dependency} has no task, so {update.issue.task_id} does not wait for it")
     return update
 

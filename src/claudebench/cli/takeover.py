@@ -23,6 +23,7 @@ from claudebench.cli.review.steps import ReviewProgress, announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import FailTask
 from claudebench.client.worker.outcome import log
 from claudebench.errors import Conflict, SettingsError, count_noun
@@ -34,7 +35,8 @@ from claudebench.work.presets.unattended import resume_interactively
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted, find_sandbox_problem
 from claudebench.work.programs.sandbox.server_check import require_closed_server
-from claudebench.work.review.repository import open_queue
+from claudebench.work.review.repository import open_saved_repository
+from claudebench.work.runner.queues import SeriesQueues
 from claudebench.work.runner.takeover import hold
 from claudebench.work.runner.takeover.confined import run_confined
 from claudebench.work.runner.takeover.landing import land_submitted
@@ -87,14 +89,16 @@ class TerminalTakeover:
         if checkout.top.parent.name == f"{checkout.main.name}.worktrees":  # it is removed when its work lands
             os.chdir(checkout.main)
             checkout = self._run(open_checkout(checkout.main))
-        self._queue = self._run(open_queue(Path.cwd(), client, worker_client, self._progress))
-        self._worktrees = Worktrees(checkout, self._queue.project, worktree_prefix(client.workspace, agent_names=()))
+        self._repository = self._run(open_saved_repository(Path.cwd(), client, self._progress.set_check))
+        self._worktrees = Worktrees(
+            checkout, self._repository.project, worktree_prefix(client.workspace, agent_names=())
+        )
 
     def run(self, *, shell: bool, submit: bool, message: str) -> int:
         """Hold the task, let the user work unless they only submit, and act on their choice. Return the exit code."""
         if submit:
-            announce_sandbox(self._queue)
-        elif self._queue.project.sandbox and not find_sandbox_problem():  # the setup and the conversation use it
+            announce_sandbox(self._repository, self._client.url)
+        elif self._repository.project.sandbox and not find_sandbox_problem():  # the setup and the conversation use it
             require_closed_server(self._client.url)
         with ExitStack() as worktree_lock:
             takeover = self._take_over(worktree_lock)
@@ -114,14 +118,17 @@ class TerminalTakeover:
             if not change.file_count and not takeover.worktree.state.is_reworded:
                 return self._submit_unchanged(takeover)
             if not submit:  # not earlier, because the user's shell has no sandbox
-                announce_sandbox(self._queue)
+                announce_sandbox(self._repository, self._client.url)
             takeover.mark_submitted()
         return self._land(takeover.task)
 
     def _take_over(self, worktree_lock: ExitStack) -> hold.TaskTakeover:
         opened = AsyncExitStack()
         worktree_lock.callback(lambda: self._run(opened.aclose()))
-        opening = hold.take_over(self._client, self._queue, self._worktrees, self._task_id, self._progress.show)
+        queues = SeriesQueues(self._repository, self._worker_client, self._progress.announce, as_async(self._client))
+        opening = hold.take_over(
+            self._client, self._repository, queues, self._worktrees, self._task_id, show_step=self._progress.show
+        )
         with self._progress.waiting():
             takeover = self._run(opened.enter_async_context(opening))
         _print_backups(takeover)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, cast
 
-from msgspec import convert
+from msgspec import convert, to_builtins
 
 from claudebench.client.generated.async_commands import AsyncCommands
 from claudebench.client.generated.commands import BlockingCommands
@@ -25,6 +25,15 @@ class ForwardedCommands(AsyncCommands):
     async def call(self, method: str, /, **params: Any) -> Any:
         """Run a command, and return its result as decoded JSON."""
         return await self._call(method, **params)
+
+
+def as_async(client: BlockingCommands) -> AsyncCommands:
+    """Return a blocking client's commands for async code. A call blocks the event loop until it is answered."""
+
+    async def call(method: str, /, **params: Any) -> Any:
+        return client.call(method, **to_builtins(params))
+
+    return ForwardedCommands(call)
 
 
 def with_timeout(server: AsyncCommands, timeout_s: float) -> AsyncCommands:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sys
 from typing import TYPE_CHECKING
-from unittest.mock import Mock
 
 import psutil
 import pytest
@@ -17,7 +16,7 @@ from claudebench.base.machine.project import Project
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.testing import eventually
-from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import LANDED, RoundState
 from claudebench.work.programs.program import Program
 from claudebench.work.runner import revisions
@@ -318,10 +317,12 @@ async def test_review_revises_a_task_that_requires_the_sandbox(
         return bool((await backlog.get("t-1"))["status"] == "failed")
 
     async with AsyncClient(backlog.address[1], workspace=backlog.address[-1]) as client:
-        queue = MergeQueue(worktrees, client, Mock())
-        queue.conversations.put(change_id, RoundState(agent="sleep", has_preset=True, conversation="first"))
+        repository = open_repository(worktrees)
+        repository.conversations.put(change_id, RoundState(agent="sleep", has_preset=True, conversation="first"))
         program = Program(["sleep", "600"])
-        reviser = revisions.RejectionReviser(queue, worktrees, lambda _: program, WorkerDisplay(json=False))
+        reviser = revisions.RejectionReviser(
+            client, repository, worktrees, lambda _: program, WorkerDisplay(json=False)
+        )
         reviser.rejected.put_nowait(change_id)
         revising = asyncio.create_task(reviser.run())
         try:

@@ -13,8 +13,9 @@ from tests.model.merge_queue.toy_project import act_as_agent, passes_check
 from claudebench.client.records.change import CheckResult, ExecutorLease
 from claudebench.client.worker.job import AskUser, Job
 from claudebench.errors import Conflict, Stale
-from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.repository import Repository, open_repository
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Ending, Program
 from claudebench.work.programs.runner import ProgramRunner, TaskInterrupted
@@ -108,12 +109,15 @@ class CloneCommands:
 
     async def work(self, instance_id: str) -> None:
         """Run tasks until none is ready."""
-        worktrees, queue = await self._open()
-        pool = ProgramPool([Program(["agent"])], queue.client, self.reporter.announce)
-        programs = ToyPrograms(pool=pool, client=queue.client, works=self.works)
-        runner = MergeQueueRunner(programs, worktrees, queue, self.reporter, AGENTS)
+        worktrees = await self._open_worktrees()
+        client = cast("AsyncClient", current_process())
+        pool = ProgramPool([Program(["agent"])], client, self.reporter.announce)
+        programs = ToyPrograms(pool=pool, client=client, works=self.works)
+        runner = MergeQueueRunner(
+            programs, worktrees, open_repository(worktrees, self.reporter.set_check), self.reporter, AGENTS
+        )
         async with runner.lander.running():
-            while tasks := (await queue.client.call("task.claim", instanceId=instance_id, maxTasks=AGENTS))["tasks"]:
+            while tasks := (await client.call("task.claim", instanceId=instance_id, maxTasks=AGENTS))["tasks"]:
                 await asyncio.gather(*(self._run_task(runner, Job(task), instance_id) for task in tasks))
 
     async def _run_task(self, runner: MergeQueueRunner, job: Job, instance_id: str) -> None:
@@ -136,8 +140,8 @@ class CloneCommands:
 
     async def rebuild(self) -> None:
         """Bring the landing branch up to date, as the start of a task does."""
-        _, queue = await self._open()
-        await queue.tip()
+        _, landing = await self._open_landing()
+        await landing.read_base()
 
     async def reject(self, work: ToyWork) -> None:
         """Request the next version of the work."""
@@ -172,20 +176,23 @@ class CloneCommands:
         for change in changes:
             self.client.call("change.approve", **change)
         user = self.client.call("change.request_merge", changes=changes)["user"]
-        lease = ExecutorLease(user, merge_clone=series.queue.refs.local_series, position="")
+        lease = ExecutorLease(user, merge_clone=series.landing.refs.local_series, position="")
         await DecisionPass(
-            series.queue, lease, lambda event, text: self.reporter.note(f"dashboard {event}", text)
+            series.repository, series.landing, lease, lambda event, text: self.reporter.note(f"dashboard {event}", text)
         ).run()
 
     async def _review(self) -> ReviewedSeries:
-        _, queue = await self._open()
-        return await read_reviewed_series(queue)
+        return await read_reviewed_series(*await self._open_landing())
 
-    async def _open(self) -> tuple[Worktrees, MergeQueue]:
+    async def _open_landing(self) -> tuple[Repository, LandingSeries]:
+        repository = open_repository(await self._open_worktrees(), self.reporter.set_check)
+        return repository, LandingSeries(repository, cast("AsyncClient", current_process()), self.reporter.announce)
+
+    async def _open_worktrees(self) -> Worktrees:
         self._checkout = self._checkout or await open_checkout(self.path)
         worktrees = ToyWorktrees(self._checkout, self.project)
         worktrees.auditor = self.auditor
-        return worktrees, MergeQueue(worktrees, cast("AsyncClient", current_process()), self.reporter)
+        return worktrees
 
 
 @dataclass(slots=True)

@@ -17,7 +17,7 @@ from tests.support.memory_folder import memory_folder
 
 from claudebench.client.client import Client
 from claudebench.client.records.change import CheckResult
-from claudebench.work.merge_queue.checks import TreeChecker
+from claudebench.work.merge_queue.checks import SeriesChecks
 from claudebench.work.merge_queue.refs import LandingRefs
 from claudebench.work.merge_queue.view import SeriesReader
 
@@ -34,7 +34,7 @@ CHECKED = {
     "squash", "edited squash", "branch deleted", "foreign commit", "push", "interruption", "kill",
 }  # fmt: skip
 _read = SeriesReader.read
-_decide = TreeChecker.decide
+_decide = SeriesChecks.decide
 
 
 class QueueFault(NamedTuple):
@@ -45,7 +45,7 @@ class QueueFault(NamedTuple):
     first_seed: int
 
 
-async def pass_without_check(checker: TreeChecker, commit: str, description: str, **_options: object) -> CheckResult:
+async def pass_without_check(checker: SeriesChecks, commit: str, description: str, **_options: object) -> CheckResult:
     is_rebuild = "main with" in description
     return CheckResult("passed") if is_rebuild else await _decide(checker, commit, description)
 
@@ -57,7 +57,7 @@ async def read_without_landings(reader: SeriesReader, **options: Any) -> SeriesV
 
 
 FAULTS = {
-    "a replayed series is not checked": QueueFault((TreeChecker, "decide", pass_without_check), "has not passed", 1),
+    "a replayed series is not checked": QueueFault((SeriesChecks, "decide", pass_without_check), "has not passed", 1),
     "an evicted change is not saved": QueueFault((LandingRefs, "save", AsyncMock()), "is lost", 59),
     "a landing just before a kill is not recorded": QueueFault(
         (SeriesReader, "read", read_without_landings), "ran again|repeats|rejected", 30

@@ -35,7 +35,7 @@ OTHER_ADDRESSES = (
 """Patterns for the alternative addresses that hosting services offer, each with its canonical form."""
 
 
-class Repository(NamedTuple):
+class FoundRepository(NamedTuple):
     """The identity and location of a repository.
 
     Args:
@@ -58,12 +58,12 @@ class Repository(NamedTuple):
         return sha256(os.fsencode(self.identity)).hexdigest()[:32]
 
     @property
-    def without_origin(self) -> Repository:
+    def without_origin(self) -> FoundRepository:
         """The repository as it was before it got an origin."""
         return self._replace(identity=self.path)
 
 
-def find_repository(directory: Path | str) -> Repository | None:
+def find_repository(directory: Path | str) -> FoundRepository | None:
     """Return the nearest repository from an absolute path upwards, with the nearest project file in it.
 
     It reads files, so an event loop should call it in a thread.
@@ -74,7 +74,7 @@ def find_repository(directory: Path | str) -> Repository | None:
         return None
 
 
-def _search_upwards(path: str) -> Repository | None:
+def _search_upwards(path: str) -> FoundRepository | None:
     """Return the nearest repository at or above a path. Outside git, a project file's folder counts as one."""
     project_file = ""
     for folder in islice((path, *map(str, Path(path).parents)), PARENTS):
@@ -87,11 +87,11 @@ def _search_upwards(path: str) -> Repository | None:
             address = _read_origin(git_directory)
             # Clones of one origin share an identity. Without an origin, the local path identifies the repository.
             identity = _canonical_address(address) or main_directory
-            return Repository(identity, main_directory, root=folder, project_file=project_file, address=address)
+            return FoundRepository(identity, main_directory, root=folder, project_file=project_file, address=address)
     if not project_file:
         return None
     folder = os.path.dirname(project_file)
-    return Repository(identity=folder, path=folder, root="", project_file=project_file)
+    return FoundRepository(identity=folder, path=folder, root="", project_file=project_file)
 
 
 def find_git_directory(folder: str) -> str:

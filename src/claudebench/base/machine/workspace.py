@@ -22,7 +22,7 @@ from time import monotonic, sleep
 from typing import IO, TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.file_locks import try_to_lock
-from claudebench.base.machine.repository import SMALL_FILE_BYTES, Repository, find_repository, read_start
+from claudebench.base.machine.repository import SMALL_FILE_BYTES, FoundRepository, find_repository, read_start
 from claudebench.errors import Conflict, SettingsError
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ EXACT = "."
 
 
 class SavedWorkspaceNames(NamedTuple):
-    """The content of `workspaces.json`. It refers to repositories and directories by `Repository.id`."""
+    """The content of `workspaces.json`. It refers to repositories and directories by `FoundRepository.id`."""
 
     owners: dict[str, str]  # name -> the first repository that used it
     joined: dict[str, str]  # repository, or a suggestion in its subdirectory -> the name that the user chose
@@ -207,11 +207,11 @@ def find_suggested_workspace(directory: Path | str) -> str:
     return name
 
 
-def _suggestion_id(repository: Repository, name: str) -> str:
+def _suggestion_id(repository: FoundRepository, name: str) -> str:
     return f"{repository.id}/{name}"
 
 
-def _choose_workspace(repository: Repository) -> WorkspaceChoice:
+def _choose_workspace(repository: FoundRepository) -> WorkspaceChoice:
     """Choose a repository's workspace, and record the repository as the owner of a new name.
 
     The order of preference is: a workspace that the user joined, a suggested name that it owns, a name with a hash.
@@ -247,7 +247,7 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
     return WorkspaceChoice(name, (*notes, note))
 
 
-def _find_free_name(repository: Repository, wanted: str, names: SavedWorkspaceNames) -> str:
+def _find_free_name(repository: FoundRepository, wanted: str, names: SavedWorkspaceNames) -> str:
     """Return `wanted` if the repository owns it already, else its name with the short hash if free, else the long."""
     short = _name_with_hash(repository, SHORT_HASH)
     long = _name_with_hash(repository, LONG_HASH)
@@ -259,7 +259,7 @@ def _find_free_name(repository: Repository, wanted: str, names: SavedWorkspaceNa
     return long
 
 
-def _name_with_hash(repository: Repository, hash_chars: int) -> str:
+def _name_with_hash(repository: FoundRepository, hash_chars: int) -> str:
     """Return a valid workspace name made of the repository's name and hash, such as `shop-1a2b3c`."""
     base_name = os.path.basename(repository.identity).lower()[:100]
     slug = re.sub(r"[^a-z0-9]+", "-", base_name).strip("-")
@@ -267,7 +267,7 @@ def _name_with_hash(repository: Repository, hash_chars: int) -> str:
     return f"{slug}-{repository.id[:hash_chars]}"
 
 
-def _record_name_change(repository: Repository, name: str) -> str:
+def _record_name_change(repository: FoundRepository, name: str) -> str:
     """Save a directory's new hashed workspace name. Return the previous name if a new origin changed it, or else ''."""
     directory_id = repository.without_origin.id
     if not _HASH.search(name) or read_names().latest.get(directory_id, name) == name:

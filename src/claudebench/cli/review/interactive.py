@@ -71,7 +71,7 @@ class ShownChange:
     @property
     def draft(self) -> RejectionDraft:
         name = f"{self.item.change_id}-{self.item.revision}.txt"
-        return RejectionDraft(self.series.queue.refs.state_dir / "drafts" / name)
+        return RejectionDraft(self.series.repository.state_dir / "drafts" / name)
 
     @property
     def answers(self) -> list[str]:
@@ -217,7 +217,7 @@ class InteractiveReview:
         output.print_text("")
         output.print_rows([line] for line in results.warn_of_merge(preview))
         chosen = [change.name for change in preview.proposal.changes]
-        if chosen and click.confirm(f"Merge {list_names(chosen)} into {series.queue.project.target}?"):
+        if chosen and click.confirm(f"Merge {list_names(chosen)} into {series.repository.project.target}?"):
             self._review.carry_out_merge(series, preview)
         else:
             output.print_text("Your approvals are kept. To merge later, type: claudebench review merge")

@@ -19,20 +19,22 @@ from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review import display, results
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.records.change import ChangeState
+from claudebench.client.typed_calls import as_async
 from claudebench.errors import Conflict, SettingsError
 from claudebench.work.git.command import GitError
+from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld
 from claudebench.work.model import list_names
 from claudebench.work.programs.sandbox.server_check import require_closed_server
 from claudebench.work.review import decisions, overview
-from claudebench.work.review.repository import open_queue, read_reviewed_series
+from claudebench.work.review.repository import open_saved_repository, read_reviewed_series
 from claudebench.work.runner.project.sandbox_choice import SANDBOX_ON, require_sandbox
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from claudebench.cli.client import TerminalClient
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.review.repository import ReviewedSeries
 
 
@@ -64,11 +66,11 @@ class ReviewProgress:
         self._bar.enter_context(output.progress(description))
 
 
-def announce_sandbox(queue: MergeQueue) -> None:
-    """Say so if the queue's programs run in the sandbox. Raises `SettingsError` if it cannot start."""
-    if queue.project.sandbox:
-        require_sandbox(queue.project, queue.checkout.main)
-        require_closed_server(queue.client.url)
+def announce_sandbox(repository: Repository, server_url: str) -> None:
+    """Say so if the repository's programs run in the sandbox. Raises `SettingsError` if it cannot start."""
+    if repository.project.sandbox:
+        require_sandbox(repository.project, repository.checkout.main)
+        require_closed_server(server_url)
         output.print_note(SANDBOX_ON)
 
 
@@ -152,21 +154,22 @@ class TerminalReview:
         if preview.unapproved:
             output.print_note(f"only approved changes are merged, so this leaves out {list_names(preview.unapproved)}")
         if chosen and not yes:
-            question = f"Merge {list_names(chosen)} into {series.queue.project.target}?"
+            question = f"Merge {list_names(chosen)} into {series.repository.project.target}?"
             _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")
         self.carry_out_merge(series, preview)
         if not chosen and any(item.is_for_pull_request for item in overview.list_items(self.client, series)):
             output.print_note("pull requests are merged on the forge; to list them, type: claudebench review")
 
     def carry_out_merge(self, series: ReviewedSeries, preview: decisions.MergePreview) -> None:
-        announce_sandbox(series.queue)
+        announce_sandbox(series.repository, self.client.url)
         with self._progress.waiting():
             merge = self.run(decisions.merge(series, preview.proposal))
         self._print(merge, results.describe_merge(merge))
 
     def read_series(self) -> ReviewedSeries:
-        queue = self.run(open_queue(Path.cwd(), self.client, self.lock_client, self._progress))
-        return self.run(read_reviewed_series(queue))
+        repository = self.run(open_saved_repository(Path.cwd(), self.client, self._progress.set_check))
+        landing = LandingSeries(repository, self.lock_client, self._progress.announce, as_async(self.client))
+        return self.run(read_reviewed_series(repository, landing))
 
     def _try_to_read_series(self) -> tuple[ReviewedSeries | None, str]:
         """Return the series, or None and the reason. The server's records are then the only source."""

@@ -17,10 +17,12 @@ from claudebench.cli.caller import worktree_prefix
 from claudebench.cli.review.steps import announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.records.pull_request import is_pull_series
+from claudebench.client.typed_calls import as_async
 from claudebench.errors import ClaudeBenchError
+from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.presets.unattended import find_programs, require_guard
 from claudebench.work.review.executor import HEARTBEAT_S, executing_decisions
-from claudebench.work.review.repository import find_change, open_queue, read_reviewed_series
+from claudebench.work.review.repository import ReviewedSeries, find_change, open_saved_repository, read_reviewed_series
 from claudebench.work.runner.revisions import RejectionReviser
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -28,7 +30,8 @@ from claudebench.work.worktrees.worktrees import Worktrees
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
     from claudebench.cli.review.steps import TerminalReview
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.programs.program import Program
 
 RESULTS = {
@@ -61,17 +64,18 @@ def review_in_browser(review: TerminalReview, name: str | None) -> None:
 async def _execute_decisions(review: TerminalReview, name: str | None) -> None:
     client = review.client
     progress = PrintedProgress()
-    queue = await open_queue(Path.cwd(), client, review.lock_client, progress)
-    announce_sandbox(queue)
-    series = await read_reviewed_series(queue)  # the server learns what was merged or committed by hand
+    repository = await open_saved_repository(Path.cwd(), client, progress.set_check)
+    landing = LandingSeries(repository, review.lock_client, progress.announce, as_async(client))
+    announce_sandbox(repository, client.url)
+    series = await read_reviewed_series(repository, landing)  # the server learns what was merged or committed by hand
     page = f"/w/{as_exact(client.workspace)}/review" if client.workspace else "/review"
     if name:
         page += f"?id={find_change(client, series, name).name}"
-    reviser = await _create_reviser(client, queue)
+    reviser = await _create_reviser(review.lock_client, repository)
     for change in series.view.records.values():
         if change.awaits_revision:
             reviser.rejected.put_nowait(change.id)
-    async with executing_decisions(queue, progress.announce) as executor:
+    async with executing_decisions(repository, landing, review.lock_client, progress.announce) as executor:
         login_url = _request_login_url(client, page)
         output.print_note("Keep this running: it carries out your decisions from the page. Ctrl-C stops it.")
         # Some browsers' commands return only when the browser is closed.
@@ -80,14 +84,16 @@ async def _execute_decisions(review: TerminalReview, name: str | None) -> None:
             background.create_task(reviser.run())
             while True:
                 with suppress(ClaudeBenchError):  # the server may be restarting
-                    await _follow_events(queue, reviser, after=executor.position)
+                    await _follow_events(review.lock_client, series, reviser, after=executor.position)
                 await asyncio.sleep(HEARTBEAT_S)
 
 
-async def _create_reviser(client: TerminalClient, queue: MergeQueue) -> RejectionReviser:
+async def _create_reviser(client: AsyncClient, repository: Repository) -> RejectionReviser:
     prefix = worktree_prefix(client.workspace, agent_names=())
-    worktrees = Worktrees(await open_checkout(Path.cwd()), queue.project, prefix)
-    return RejectionReviser(queue, worktrees, partial(_find_guarded_agent, client.url), WorkerDisplay(json=False))
+    worktrees = Worktrees(await open_checkout(Path.cwd()), repository.project, prefix)
+    return RejectionReviser(
+        client, repository, worktrees, partial(_find_guarded_agent, client.url), WorkerDisplay(json=False)
+    )
 
 
 def _find_guarded_agent(url: str, name: str) -> Program:
@@ -96,18 +102,20 @@ def _find_guarded_agent(url: str, name: str) -> Program:
     return program
 
 
-async def _follow_events(queue: MergeQueue, reviser: RejectionReviser, after: str) -> None:
+async def _follow_events(client: AsyncClient, series: ReviewedSeries, reviser: RejectionReviser, after: str) -> None:
     """Pass on each rejection. Print each merge and drop, because a running `work` may have carried it out."""
-    async with aclosing(queue.client.events("change.rejected", *RESULTS, after=after)) as events:
+    async with aclosing(client.events("change.rejected", *RESULTS, after=after)) as events:
         async for event in events:
             change = event.payload
-            if change["series"] != queue.records.series and not is_pull_series(change["series"]):
+            if change["series"] != series.landing.name and not is_pull_series(change["series"]):
                 continue
             if event.type == "change.rejected":
                 reviser.rejected.put_nowait(change["id"])
             else:
                 name = change["taskId"] or change["id"]
-                line = RESULTS[event.type].format(name=name, target=queue.refs.target_name, local=queue.project.target)
+                line = RESULTS[event.type].format(
+                    name=name, target=series.repository.target_name, local=series.repository.project.target
+                )
                 output.print_text(line)
 
 

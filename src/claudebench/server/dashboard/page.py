@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
 from claudebench.agents.domains.undo.undo import UndoEvents
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.core.log.masked_copies import mask_copy
 from claudebench.core.log.stream import EventLog
 from claudebench.core.record.queries import RecordQueries
@@ -22,8 +23,8 @@ from claudebench.server.transports.http import encode_json
 if TYPE_CHECKING:
     from claudebench.agents.undo.model import SavedCall
     from claudebench.base.identity import Identity, Role
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.server.app import App
-    from claudebench.work.merge_queue.records import ServerCall
 
 
 class NavigationEntry(NamedTuple):
@@ -129,14 +130,14 @@ class PageRequest:
         result = (await self.app.dispatcher.dispatch(command, encode_json(params), caller)).result
         return await mask_copy(result, command)
 
-    def reader(self, workspace: str) -> ServerCall:
-        """Return `read` in the form of a client's `call`, for code that the command line shares."""
+    def reader(self, workspace: str) -> AsyncCommands:
+        """Return `read` in the form of a client's typed commands, for code that the command line shares."""
 
         async def call(command: str, /, **params: Any) -> Any:
             given = {name: value for name, value in params.items() if value is not None}
             return json.loads(encode_json(await self.read(command, workspace, **given)))
 
-        return call
+        return ForwardedCommands(call)
 
     async def read_all(self, command: str, **params: Any) -> Any:
         """Return the result of a command with the parameter `allWorkspaces`, for the workspaces of the page.

@@ -14,10 +14,10 @@ from claudebench.work.forge.issues.records import find_issues
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.change import CiState
     from claudebench.client.records.issue import IssueRecord
     from claudebench.client.records.pull_request import PullRequestRecord
-    from claudebench.work.merge_queue.records import ServerCall
 
 WEB_URL = re.compile(r"https?://[\w.:\[\]-]+/[\w./%~+-]*", re.ASCII)
 CI_LABELS: dict[CiState, str] = {
@@ -77,13 +77,13 @@ def forge_lock_name(purpose: str, *subjects: str) -> str:
     return "-".join(["forge", purpose, *digests])
 
 
-async def describe_unattended(call: ServerCall, records: Sequence[PullRequestRecord]) -> str:
+async def describe_unattended(server: AsyncCommands, records: Sequence[PullRequestRecord]) -> str:
     """Return a sentence if no worker looks after some of these pull requests, or else ''."""
     active = {record.series: record for record in records if record.is_active and (record.number or record.is_ready)}
     if not active:
         return ""
-    held = {lock["name"] for lock in (await call("lock.list"))["locks"]}
-    own_member = (await call("member.get_own"))["member"]
+    held = {lock.name for lock in (await server.lock.list()).locks}
+    own_member = (await server.member.get_own()).member
     count = 0
     for record in active.values():
         # A worker follows the pull requests of its user's tasks, and those that its user has begun.
@@ -93,13 +93,13 @@ async def describe_unattended(call: ServerCall, records: Sequence[PullRequestRec
     if not count:
         return ""
     subject = f"{count_noun(count, 'pull request')} {'is' if count == 1 else 'are'}"
-    command = await _suggest_command(call, [record.task_id for record in active.values()])
+    command = await _suggest_command(server, [record.task_id for record in active.values()])
     return f"{subject} not looked after, so CI, reviews and merges go unnoticed; type: {command}"
 
 
-async def _suggest_command(call: ServerCall, task_ids: Sequence[str]) -> str:
+async def _suggest_command(server: AsyncCommands, task_ids: Sequence[str]) -> str:
     """Return the command for these tasks' pull requests. Without their label, it would miss new issues."""
-    issues = await find_issues(call, task_ids)
+    issues = await find_issues(server, task_ids)
     labels = {label for issue in issues.values() for label in issue.labels if label.isprintable()}
     if len(labels) != 1:
         return PULL_REQUESTS_COMMAND

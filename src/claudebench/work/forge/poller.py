@@ -129,8 +129,7 @@ class ForgePoller:
             await asyncio.sleep(RECONNECT_S)
 
     async def _concerns_forge(self, task_id: str) -> bool:
-        call = self._client.call
-        return bool(await PullRequestRecords(call).find(task_id) or await find_issue(call, task_id))
+        return bool(await PullRequestRecords(self._client).find(task_id) or await find_issue(self._client, task_id))
 
     async def _run_passes(self) -> None:
         lock = LeasedLock(self._client, forge_lock_name("pass", self._repository.key), LEASE_S)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
+from claudebench.client.generated.types import ChangeRevision
 from claudebench.client.records.change import CheckResult
 from claudebench.errors import Stale
 from claudebench.work.commit_message import without_task_trailer
@@ -23,11 +24,10 @@ from claudebench.work.git.command import GitError
 from claudebench.work.git.merging.three_way import find_markers
 from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
-from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
-from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, SeriesBlocked
 from claudebench.work.merge_queue.replay import ReplayStep
 from claudebench.work.merge_queue.risks.rules import is_ci_file
+from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
 from claudebench.work.model import TaskStage, list_names
 from claudebench.work.worktrees.check import CheckAborted
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 
     from claudebench.work.merge_queue.plan import RebuildPlan
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesView
     from claudebench.work.model import Snapshot
 
@@ -145,8 +145,9 @@ class BatchLander:
     aborts a check that includes its revision. The others then get a new check.
     """
 
-    def __init__(self, queue: MergeQueue, agents: int = 1) -> None:
-        self.queue = queue
+    def __init__(self, repository: Repository, series: Series, agents: int = 1) -> None:
+        self._repository = repository
+        self._series = series
         self._size_limit = min(max(agents, FIRST_BATCH_MIN), BATCH_MAX)
         self._waiting: list[QueueEntry] = []  # in order of arrival, including the current batch
         self._batch: list[QueueEntry] = []
@@ -173,7 +174,7 @@ class BatchLander:
             MergeQueuePaused: nothing can land, and this revision is not the cause.
             SeriesBlocked: this revision cannot be pushed without the user.
         """
-        replayer = self.queue.replayer
+        replayer = self._repository.replayer
         base, work = submission.snapshot
         tree, paths = await asyncio.gather(replayer.tree_of(work), replayer.list_paths(base, work))
         commit = SeriesCommit(
@@ -210,13 +211,13 @@ class BatchLander:
         while True:
             self._has_work.clear()
             if not self._find_unjudged() and not any(map(self._may_land, self._waiting)):
-                self.queue.checks.forget_failures()
+                self._series.checks.forget_failures()
                 await self._has_work.wait()
                 continue
             try:
                 # Someone else has moved the branch, or a submitter has stopped waiting, so start again.
                 with suppress(Stale, CheckAborted):
-                    async with self.queue.take_turn() as view:
+                    async with self._series.take_turn() as view:
                         await self._take_step(view)
             except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
                 for entry in self._waiting:
@@ -233,7 +234,7 @@ class BatchLander:
             await self._land_batch(view)
             return
         await self._judge(view, entry, entry.failure)
-        await self.queue.checks.forget_failure(entry.failure.commit)  # the agent may submit the same tree again
+        await self._series.checks.forget_failure(entry.failure.commit)  # the agent may submit the same tree again
         entry.failure = None
         entry.batchmates = []
 
@@ -260,7 +261,7 @@ class BatchLander:
             if ALL_PATHS in hold.paths:
                 return hold
             if entry.touches(hold.paths):
-                merged = await self.queue.replayer.apply(entry.commit, hold.tree)
+                merged = await self._repository.replayer.apply(entry.commit, hold.tree)
                 if any(path in hold.paths for path in merged.conflicts):
                     return hold
         return None
@@ -274,17 +275,18 @@ class BatchLander:
 
     async def _land_batch(self, view: SeriesView) -> None:
         """Check one batch, and land it or narrow down its failure. Entries without a verdict keep waiting."""
-        queue = self.queue
-        plan = await queue.planner.plan(view)
-        if plan.removals and not queue.is_repairing_target:  # an eviction can take back tasks that wait here
-            await queue.rebuild_in_turn(view)
+        plan = await self._series.planner.plan(view)
+        if (
+            plan.removals and not self._repository.checker.is_repairing_target
+        ):  # an eviction can take back tasks that wait here
+            await self._series.rebuild_in_turn(view)
             return
         await self._release_held()
         steps = await self._fill_batch(view, plan)
         if not self._batch:
             return
-        commits = await queue.replayer.write(view.tips.target, steps)
-        if failure := await queue.checks.find_failure(commits[-1].id):
+        commits = await self._repository.replayer.write(view.tips.target, steps)
+        if failure := await self._series.checks.find_failure(commits[-1].id):
             # The rest of a failed batch has landed, so this is the same tree, and the same single failure.
             for entry in self._batch:
                 entry.batchmates = []
@@ -295,7 +297,7 @@ class BatchLander:
             return
         task_ids = [entry.submission.task_id for entry in self._batch]
         verdicts = [entry.verdict for entry in self._batch]
-        check = await queue.checks.try_once(commits[-1].id, list_names(task_ids), abort_on=verdicts)
+        check = await self._series.checks.try_once(commits[-1].id, list_names(task_ids), abort_on=verdicts)
         if check.has_failed:
             await self._note_failure(view, commits[-1].id, check)
             return
@@ -306,11 +308,10 @@ class BatchLander:
         check = msgspec.structs.replace(check, flaky_output=flaky_output, batch=task_ids if len(task_ids) > 1 else [])
         await self._try_to_publish(view, CheckedSeries(commits, check, plan.removals))
 
-    async def _try_to_publish(self, view: SeriesView, series: CheckedSeries) -> None:
+    async def _try_to_publish(self, view: SeriesView, checked: CheckedSeries) -> None:
         """Land a batch that has passed, or find the member that the server or the remote refuses."""
-        queue = self.queue
         try:
-            await self._publish(view, series)
+            await self._publish(view, checked)
         except RevisionsRefused as error:
             for entry in self._batch:
                 if entry.commit.change_id in error.change_ids:
@@ -320,11 +321,13 @@ class BatchLander:
             if not culprit:
                 return
             # If the remote also declines an empty commit, this raises, and the merge queue pauses.
-            await queue.refs.try_push(await queue.replayer.write_empty(view.tips.published or view.tips.target))
+            await self._series.refs.try_push(
+                await self._repository.replayer.write_empty(view.tips.published or view.tips.target)
+            )
             if isinstance(error, PushNeedsScope):
                 culprit.answer(SeriesBlocked(f"{error.reason} Then answer to try again."))
             else:
-                refusal = CheckResult("failed", f"git push {queue.project.remote}", output=error.output)
+                refusal = CheckResult("failed", f"git push {self._repository.project.remote}", output=error.output)
                 self._send_back(culprit, LandingVerdict("push refused", refusal))
 
     async def _fill_batch(self, view: SeriesView, plan: RebuildPlan) -> list[ReplayStep]:
@@ -350,7 +353,7 @@ class BatchLander:
         self, view: SeriesView, plan: RebuildPlan, steps: list[ReplayStep], entry: QueueEntry
     ) -> list[ReplayStep]:
         """Return the steps with a revision on top. If it cannot join the batch, return them unchanged."""
-        replayer = self.queue.replayer
+        replayer = self._repository.replayer
         change_id = entry.commit.change_id
         record = view.records.get(change_id)
         if record and record.is_done:  # an earlier attempt has landed it, perhaps just before it was killed
@@ -363,7 +366,7 @@ class BatchLander:
         merged = await replayer.apply(entry.commit, tree)
         unresolved = await self._find_unresolved(view, entry, merged.tree)
         # A conflict without markers, as in a binary file, can be resolved without an edit.
-        is_resolution = not self._batch and self.queue.list_conflicts(view.tips.target)
+        is_resolution = not self._batch and view.base.conflicts
         is_empty = merged.tree == tree and not is_resolution and not await self._can_reword(view, entry)
         if merged.conflicts or unresolved or is_empty:
             # A conflict with the batch is no verdict, because the batch may never land.
@@ -399,23 +402,23 @@ class BatchLander:
 
     async def _find_unresolved(self, view: SeriesView, entry: QueueEntry, tree: str) -> list[str]:
         """Return a pull request's conflicts with its target that are new to a revision, or still have markers."""
-        conflicts = self.queue.list_conflicts(view.tips.target)
-        marked = await find_markers(self.queue.git, tree, conflicts)
+        conflicts = view.base.conflicts
+        marked = await find_markers(self._repository.git, tree, conflicts)
         return [path for path in conflicts if path in marked or path not in entry.submission.shown_conflicts]
 
     async def _find_unscreened(self, entry: QueueEntry, before: str, after: str) -> list[str]:
         """Return the CI files into which a merge has carried a revision's edits, by following a rename."""
-        if not self.queue.holds_ci_files or after == entry.commit.tree:
+        if not self._series.holds_ci_files or after == entry.commit.tree:
             return []
-        changed = await self.queue.replayer.list_paths(before, after)
+        changed = await self._repository.replayer.list_paths(before, after)
         return sorted(filter(is_ci_file, changed - entry.paths))
 
     async def _is_merged_locally(self, commit: SeriesCommit) -> bool:
         """Return whether the user has merged a revision, but not pushed it yet."""
-        local_target = await self.queue.refs.read_local_target()
-        if not local_target or not self.queue.project.remote:
+        local_target = await self._series.refs.read_local_target()
+        if not local_target or not self._repository.project.remote:
             return False
-        revisions = await read_merged_revisions(self.queue.git, local_target)
+        revisions = await read_merged_revisions(self._repository.git, local_target)
         return revisions.get(commit.change_id, 0) >= commit.revision
 
     async def _has_outdated_correction(self, view: SeriesView) -> bool:
@@ -424,20 +427,20 @@ class BatchLander:
         corrected = {commit.id for commit in view.commits if commit.change_id in change_ids}
         if not corrected:
             return False
-        latest = await self.queue.read()
+        latest = await self._series.read()
         return not corrected.issubset(commit.id for commit in latest.commits)
 
-    async def _publish(self, view: SeriesView, series: CheckedSeries) -> None:
+    async def _publish(self, view: SeriesView, checked: CheckedSeries) -> None:
         """Land the batch, and allow a larger one."""
         revisions = []
         for entry in self._batch:
             submission = entry.submission
-            claim = RevisionClaim(id=submission.change_id, revision=submission.revision, epoch=submission.epoch)
+            claim = ChangeRevision(id=submission.change_id, revision=submission.revision, epoch=submission.epoch)
             revisions.append(NewRevision(claim, submission.agent, submission.hooks, submission.follow_up_message))
-        await self.queue.publish(view, series, revisions)
+        await self._series.publish(view, checked, revisions)
         for entry in self._batch:
             entry.has_landed = True
-            entry.answer(LandingVerdict("landed", series.check))
+            entry.answer(LandingVerdict("landed", checked.check))
         self._was_last_verdict_bad = False
         if not self._suspects and len(self._batch) >= self._size_limit:
             self._size_limit = min(2 * self._size_limit, BATCH_MAX)
@@ -452,9 +455,8 @@ class BatchLander:
 
     async def _narrow_down(self, view: SeriesView) -> QueueEntry | None:
         """Take the next step after a failure. Return the only possible culprit, once there is just one."""
-        queue = self.queue
-        if not queue.is_repairing_target and not await queue.is_up_to_date(view):
-            await queue.rebuild_in_turn(view)  # the moved target may be the cause
+        if not self._repository.checker.is_repairing_target and not await self._series.is_up_to_date(view):
+            await self._series.rebuild_in_turn(view)  # the moved target may be the cause
             return None
         if not self._suspects:
             self._size_limit = max(self._size_limit // 2, BATCH_MIN)
@@ -463,10 +465,10 @@ class BatchLander:
 
     async def _judge(self, view: SeriesView, entry: QueueEntry, failure: LoneFailure) -> None:
         """Find out why a single revision has failed. If it is not at fault, it keeps waiting."""
-        checks = self.queue.checks
+        checks = self._series.checks
         task_id = entry.submission.task_id
         check = failure.check
-        has_newer_work = entry.commit.tree != await self.queue.replayer.tree_of(failure.commit)
+        has_newer_work = entry.commit.tree != await self._repository.replayer.tree_of(failure.commit)
         has_failed_twice = entry.batchmates and all(other.has_landed for other in entry.batchmates)
         if has_failed_twice and entry.commit.revision == 1:  # a later revision is worth more checks, to find the cause
             entry.answer(LandingVerdict("check failed", check, may_be_overtaken=has_newer_work))
@@ -491,9 +493,9 @@ class BatchLander:
         """Return whether the series still passes without a failed revision. If not, rebuild it, which may pause."""
         # The base has passed before. While others wait, it is checked again only after two failures in a row.
         is_queue_busy = any(map(self._may_land, self._waiting))
-        if self.queue.is_repairing_target or (is_queue_busy and not self._was_last_verdict_bad):
+        if self._repository.checker.is_repairing_target or (is_queue_busy and not self._was_last_verdict_bad):
             return True
-        return await self.queue.recheck_base(view, task_id)
+        return await self._series.recheck_base(view, task_id)
 
     def _send_back(self, entry: QueueEntry, verdict: LandingVerdict) -> None:
         entry.answer(verdict)

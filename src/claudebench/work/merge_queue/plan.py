@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from claudebench.client.records.change import CheckResult
-    from claudebench.work.merge_queue.checks import TreeChecker
+    from claudebench.work.merge_queue.checks import SeriesChecks
     from claudebench.work.merge_queue.history import SeriesCommit
-    from claudebench.work.merge_queue.replay import Replayer
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.screening.series import SeriesScreening
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
 
@@ -48,13 +48,14 @@ class CheckedSeries(NamedTuple):
 
 
 class RebuildPlanner:
-    """Replays the changes of a view on its target. `target_name` is the target's name in messages."""
+    """Replays the changes of a view on its target."""
 
-    def __init__(self, replayer: Replayer, checks: TreeChecker, screening: SeriesScreening, target_name: str) -> None:
-        self._replayer = replayer
+    def __init__(self, repository: Repository, checks: SeriesChecks, screening: SeriesScreening) -> None:
+        self._repository = repository
+        self._replayer = repository.replayer
         self._checks = checks
         self._screening = screening
-        self._target_name = target_name
+        self._target_name = repository.target_name
 
     async def plan(self, view: SeriesView, without: Iterable[ChangeRemoval] = ()) -> RebuildPlan:
         """Replay the view's changes, and evict those that conflict or depend on a removed one. No check runs."""
@@ -112,7 +113,7 @@ class RebuildPlanner:
             return series  # the failures of a waiting batch still count
         try:
             while series.check.has_failed:
-                await self.require_passing_target(view.tips.target)
+                await require_passing_target(self._repository, self._checks, view.tips.target)
                 culprit = await self._bisect(view, series.commits)
                 removals.append(_evict(view.changes[culprit.change_id], "fails the check"))
                 series = await self.build(view, removals)
@@ -124,21 +125,6 @@ class RebuildPlanner:
         """Return a description such as `main with t-2 and t-3`."""
         names = [change.name for change in view.group(commits).values()]
         return f"{self._target_name} with {list_names(names)}" if names else self._target_name
-
-    async def require_passing_target(self, target: str, *, trusts_earlier_pass: bool = False) -> CheckResult:
-        """Return the check's pass on the target alone, or raise `TargetFails`."""
-        decide = self._checks.decide if trusts_earlier_pass else self._checks.decide_again
-        result = await decide(target, self._target_name)
-        if result.has_failed:
-            step = "check" if result.command == self._checks.command else "setup"
-            raise TargetFails(
-                f"The {step} `{result.command}` fails on {self._target_name} ({target[:12]}), without any new change. "
-                "Repair what it needs, commit a fix, or let an agent fix it: claudebench work --repair\n"
-                f"If the command is wrong, pass another --{step}, or choose again: claudebench work --check ask",
-                self._screening.screener.mask(result),  # it can become the description of a repair task
-                target,
-            )
-        return result
 
     async def _bisect(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:
         """Return a commit that fails while its parent passes. The last one is known to fail, and their base to pass."""
@@ -153,6 +139,25 @@ class RebuildPlanner:
             else:
                 passing_count = len(prefix)
         return commits[failing_count - 1]
+
+
+async def require_passing_target(
+    repository: Repository, checks: SeriesChecks, target: str, *, trusts_earlier_pass: bool = False
+) -> CheckResult:
+    """Return the check's pass on the target alone, or raise `TargetFails`."""
+    name = repository.target_name
+    decide = checks.decide if trusts_earlier_pass else checks.decide_again
+    result = await decide(target, name)
+    if result.has_failed:
+        step = "check" if result.command == checks.command else "setup"
+        raise TargetFails(
+            f"The {step} `{result.command}` fails on {name} ({target[:12]}), without any new change. "
+            "Repair what it needs, commit a fix, or let an agent fix it: claudebench work --repair\n"
+            f"If the command is wrong, pass another --{step}, or choose again: claudebench work --check ask",
+            repository.screener.mask(result),  # it can become the description of a repair task
+            target,
+        )
+    return result
 
 
 def _evict(change: SeriesChange, reason: str, conflicts: Sequence[str] = ()) -> ChangeRemoval:

@@ -37,6 +37,7 @@ BRANCH_RULE = re.compile(
     re.IGNORECASE,
 )
 """Matches a remote's reasons for declining a push that concern the branch or the user, and not the commits."""
+REJECTED = "[remote rejected]"
 MISSING_SCOPE = "refusing to allow"  # GitHub, if a commit edits a workflow and the token lacks that scope
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 LFS_PATHS_MAX = 200  # of one download
@@ -67,6 +68,10 @@ class PushRefused(MergeQueuePaused):
     def __init__(self, reason: str, output: str) -> None:
         super().__init__(reason)
         self.output = output
+
+
+class BranchRuleRefused(MergeQueuePaused):
+    """Raised when the remote declines a push because of a rule about the branch or the user."""
 
 
 class PushNeedsScope(MergeQueuePaused):
@@ -110,20 +115,16 @@ class LandingRefs:
         self._common_dir = common_dir
         self._remote = project.remote  # such as `origin`; '' if work lands in this repository only
         self._target_branch = project.target  # the user's branch for which the work is meant, such as `main`
-        # With a remote, both branches are read from their remote-tracking refs.
-        prefix = f"refs/remotes/{project.remote}" if project.remote else "refs/heads"
-        self._landed_ref = f"{prefix}/{branch}"
-        self.target_ref = f"{prefix}/{project.target}"
-        # For messages: `main` or `origin/main`.
-        self.target_name = f"{project.remote}/{project.target}".removeprefix("/")
-        # Holds the merge queue's lock files, and its `LocalNotes`.
-        self.state_dir = common_dir / "claudebench-landing"
-        self._checkout_lock = self.state_dir / "checkout.lock"
+        self._landed_ref = name_ref(project, branch)
+        self.target_ref = name_ref(project, project.target)
+        self.target_name = name_target(project)
+        self._state_dir = name_state_dir(common_dir)
+        self._checkout_lock = self._state_dir / "checkout.lock"
         # The locks of the series' turn, on this machine and on the server.
-        self.turn_folder = self.state_dir / "queue"
+        self.turn_folder = self._state_dir / "queue"
         self.turn_lock = "landing"
         # The names of the series on the server. Without a remote, each clone has a series of its own.
-        self.local_series = f"clone/{_read_clone_id(self.state_dir)}"
+        self.local_series = f"clone/{_read_clone_id(self._state_dir)}"
         target_digest = hashlib.sha256(os.fsencode(project.target)).hexdigest()[:12]
         self.series = f"shared/{target_digest}" if project.remote else self.local_series
 
@@ -372,12 +373,14 @@ class LandingRefs:
             )
             if isinstance(error, GitError) and _refuses_commits(error.output):
                 raise PushRefused(reason, error.output) from None
+            if REJECTED in output:
+                raise BranchRuleRefused(reason) from None
             raise MergeQueuePaused(reason) from None
 
     @asynccontextmanager
     async def _writing(self, *other_refs: str) -> AsyncIterator[None]:
         """Keep other workers from writing refs, and remove the lock files that a killed git has left."""
-        async with _locked(self.state_dir / "refs.lock"):
+        async with _locked(self._state_dir / "refs.lock"):
             written_refs = (
                 (LOCAL_LANDED_REF, SEEN_REF, self._landed_ref, self.target_ref) if self._remote else (LOCAL_LANDED_REF,)
             )
@@ -390,9 +393,24 @@ class LandingRefs:
             yield
 
 
+def name_ref(project: Project, branch: str) -> str:
+    """Return the ref from which a branch is read. With a remote, that is its remote-tracking ref."""
+    return f"refs/remotes/{project.remote}/{branch}" if project.remote else f"refs/heads/{branch}"
+
+
+def name_target(project: Project) -> str:
+    """Return the target's name for messages: `main` or `origin/main`."""
+    return f"{project.remote}/{project.target}".removeprefix("/")
+
+
+def name_state_dir(common_dir: Path) -> Path:
+    """Return the folder for the merge queue's lock files and notes."""
+    return common_dir / "claudebench-landing"
+
+
 def _refuses_commits(output: str) -> bool:
     """Return whether a push has failed because of its content, which an agent can change."""
-    if "[remote rejected]" in output:
+    if REJECTED in output:
         return not BRANCH_RULE.search(output)
     return bool(LFS_REFUSAL.search(output))
 

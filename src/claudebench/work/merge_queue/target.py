@@ -1,6 +1,6 @@
 """Merges changes of the series into the user's local target branch. Nothing is pushed to the target.
 
-A merge has two steps, so that the queue keeps running while the user reads a question. `propose_merge` takes no lock.
+A merge has two steps, so that the queue keeps running while the user reads a question. `propose` takes no lock.
 `merge` then takes no patch other than the proposed ones.
 """
 
@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.client.generated.types import ChangeRevision
 from claudebench.client.records.change import ChangeState
 from claudebench.errors import ClaudeBenchError, Conflict, join_names
-from claudebench.work.git.command import GitError
+from claudebench.work.git.command import Git, GitError
 from claudebench.work.merge_queue.history import patch_digests
-from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import top_of
 from claudebench.work.merge_queue.view import ChangeRemoval
@@ -23,8 +23,9 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
     from claudebench.client.records.change import CheckResult
+    from claudebench.work.merge_queue.landing import LandingSeries
     from claudebench.work.merge_queue.plan import CheckedSeries
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
 
 SEARCH_PLANS_MAX = 40  # in the search for the changes that a refused merge needs
@@ -65,120 +66,173 @@ class MergeResult(NamedTuple):
     problem: str = ""
 
 
-async def digest_changes(queue: MergeQueue, changes: Collection[SeriesChange]) -> dict[str, str]:
+async def digest_changes(git: Git, changes: Collection[SeriesChange]) -> dict[str, str]:
     """Return a text for each change id that identifies its revision and patch. A rebuild does not alter it."""
-    patches = await patch_digests(queue.git, [commit for change in changes for commit in change.commits])
+    patches = await patch_digests(git, [commit for change in changes for commit in change.commits])
     return {
         change.id: " ".join(f"{commit.revision}:{patches[commit.id]}" for commit in change.commits)
         for change in changes
     }
 
 
-async def view_from_local_target(queue: MergeQueue, view: SeriesView) -> SeriesView:
-    """Return the view without the changes that the user has merged, but not yet pushed to the remote.
+class TargetMerger:
+    """Merges changes of the landing branch into the local target."""
 
-    Raises:
-        Conflict: the local target and the remote's have diverged.
-    """
-    local = await queue.refs.read_local_target()
-    if not queue.project.remote or not local or not await queue.git.is_ahead(local, view.tips.target):
-        return view
-    if await queue.git.is_ahead(view.tips.target, local):
-        raise Conflict(f"{queue.project.target} and {queue.refs.target_name} have diverged. Pull, then merge again.")
-    return await queue.read(strict=False, target=local)
+    def __init__(self, repository: Repository, series: LandingSeries) -> None:
+        self._repository = repository
+        self._series = series
 
+    async def view_from_local_target(self, view: SeriesView) -> SeriesView:
+        """Return the view without the changes that the user has merged, but not yet pushed to the remote.
 
-async def propose_merge(queue: MergeQueue, view: SeriesView, change_ids: Collection[str] = ()) -> MergeProposal:
-    """Plan a merge of some changes of a `view_from_local_target`, or without ids of all that are not rejected.
+        Raises:
+            Conflict: the local target and the remote's have diverged.
+        """
+        local = await self._series.refs.read_local_target()
+        git = self._repository.git
+        project = self._repository.project
+        if not project.remote or not local or not await git.is_ahead(local, view.tips.target):
+            return view
+        if await git.is_ahead(view.tips.target, local):
+            remote_target = self._repository.target_name
+            raise Conflict(f"{project.target} and {remote_target} have diverged. Pull, then merge again.")
+        return await self._series.read(strict=False, target=local)
 
-    Raises:
-        Conflict: a named change is rejected, or cannot do without another change.
-    """
-    wanted = change_ids or view.changes.keys()
-    plan = await queue.planner.plan(view, _exclude_others(view, wanted))
-    left_out = [removal for removal in plan.removals if removal.change.id in wanted]
-    if change_ids and left_out:
-        raise Conflict(await _explain_refusal(queue, view, left_out[0], wanted))
-    chosen = [step.source for step in plan.steps]
-    changes = view.group(chosen)
-    rest = [commit for commit in view.commits if commit.change_id not in changes]
-    afterwards = await queue.planner.plan(replace(view, commits=chosen + rest))
-    return MergeProposal(
-        changes=list(changes.values()),
-        digests=await digest_changes(queue, changes.values()),
-        is_exact=bool(change_ids),
-        left_out=left_out,
-        evictions=[removal for removal in afterwards.removals if removal not in view.removals],
-    )
+    async def propose(self, view: SeriesView, change_ids: Collection[str] = ()) -> MergeProposal:
+        """Plan a merge of some changes of a `view_from_local_target`, or without ids of all that are not rejected.
 
-
-async def merge(queue: MergeQueue, proposal: MergeProposal) -> MergeResult:
-    """Check the proposed changes on the local target, move it there, and replay the rest of the series on it.
-
-    Raises:
-        Conflict: a change is no longer as proposed, or uncommitted work is in the way. Nothing is merged.
-        MergeQueuePaused: the check fails, or the remote is unusable. Nothing is merged.
-    """
-    async with queue.take_turn() as view:
-        return await merge_in_turn(queue, await read_start(queue, view), proposal, approvals={})
-
-
-async def read_start(queue: MergeQueue, view: SeriesView) -> MergeStart:
-    """Return where a merge starts, given the view of the caller's turn."""
-    old_target = await queue.refs.read_local_target()
-    return MergeStart(await view_from_local_target(queue, view), old_target, base=view.tips.target)
-
-
-async def merge_in_turn(
-    queue: MergeQueue, start: MergeStart, proposal: MergeProposal, approvals: Mapping[str, str]
-) -> MergeResult:
-    """Merge for a caller that has the turn. `approvals` has the digests whose requests must stand, by change id."""
-    view = start.view
-    series = await _build_proposal(queue, view, proposal)
-    changes = view.group(series.commits)
-    claims = [RevisionClaim(id=change.id, revision=change.revision) for change in changes.values()]
-    if approvals:
-        for claim in claims:
-            claim["digest"] = approvals[claim["id"]]
-    if refused := await queue.records.confirm(claims, base=start.base):
-        names = list_names([changes[change_id].name for change_id in refused])
-        cause = f"the approval of {names} has ended" if approvals else f"someone has rejected or dropped {names}"
-        raise Conflict(f"Nothing was merged, because {cause} during the check.")
-    await queue.refs.move_local_target(start.old_target, top_of(view.tips.target, series.commits))
-
-    failing = [removal for removal in series.removals if removal.change.id in proposal.digests]
-    result = MergeResult(list(changes.values()), series.check, [*proposal.left_out, *failing], evictions=[])
-    try:
-        if queue.project.remote:
-            await queue.records.finish_merge(claims)
-        rest = await queue.rebuild_in_turn(await queue.record_findings())
-    except (ClaudeBenchError, GitError, MergeQueuePaused) as error:
-        return result._replace(problem=str(error))  # the merge is done, and the next rebuild continues here
-    return result._replace(evictions=[removal for removal in rest.removals if not removal.is_recorded])
-
-
-async def _build_proposal(queue: MergeQueue, view: SeriesView, proposal: MergeProposal) -> CheckedSeries:
-    """Return the proposed changes as commits on the target that have passed the check."""
-    digests = await digest_changes(queue, [change for change in view.changes.values() if change.id in proposal.digests])
-    if altered := [change.name for change in proposal.changes if digests.get(change.id) != proposal.digests[change.id]]:
-        raise Conflict(f"Nothing was merged, because {list_names(altered)} changed meanwhile. Review again.")
-    others = _exclude_others(view, proposal.digests)
-    if not proposal.is_exact:
-        return await queue.planner.build_passing(view, others)
-
-    series = await queue.planner.build(view, others)
-    queue.checks.forget_failures()
-    for removal in series.removals:
-        if removal.change.id in proposal.digests:
-            raise Conflict(await _explain_refusal(queue, view, removal, proposal.digests))
-    if series.check.has_failed:
-        description = queue.planner.describe(view, series.commits)
-        raise MergeQueuePaused(
-            f"Nothing was merged, because the check fails on {description}. "
-            "If another change is needed, merge them together.",
-            series.check,
+        Raises:
+            Conflict: a named change is rejected, or cannot do without another change.
+        """
+        wanted = change_ids or view.changes.keys()
+        plan = await self._series.planner.plan(view, _exclude_others(view, wanted))
+        left_out = [removal for removal in plan.removals if removal.change.id in wanted]
+        if change_ids and left_out:
+            raise Conflict(await self._explain_refusal(view, left_out[0], wanted))
+        chosen = [step.source for step in plan.steps]
+        changes = view.group(chosen)
+        rest = [commit for commit in view.commits if commit.change_id not in changes]
+        afterwards = await self._series.planner.plan(replace(view, commits=chosen + rest))
+        return MergeProposal(
+            changes=list(changes.values()),
+            digests=await digest_changes(self._repository.git, changes.values()),
+            is_exact=bool(change_ids),
+            left_out=left_out,
+            evictions=[removal for removal in afterwards.removals if removal not in view.removals],
         )
-    return series
+
+    async def merge(self, proposal: MergeProposal) -> MergeResult:
+        """Check the proposed changes on the local target, move it there, and replay the rest of the series on it.
+
+        Raises:
+            Conflict: a change is no longer as proposed, or uncommitted work is in the way. Nothing is merged.
+            MergeQueuePaused: the check fails, or the remote is unusable. Nothing is merged.
+        """
+        async with self._series.take_turn() as view:
+            return await self.merge_in_turn(await self.read_start(view), proposal, approvals={})
+
+    async def read_start(self, view: SeriesView) -> MergeStart:
+        """Return where a merge starts, given the view of the caller's turn."""
+        old_target = await self._series.refs.read_local_target()
+        return MergeStart(await self.view_from_local_target(view), old_target, base=view.tips.target)
+
+    async def merge_in_turn(
+        self, start: MergeStart, proposal: MergeProposal, approvals: Mapping[str, str]
+    ) -> MergeResult:
+        """Merge for a caller that has the turn. `approvals` has the digests whose requests must stand, by change id."""
+        view = start.view
+        checked = await self._build_proposal(view, proposal)
+        changes = view.group(checked.commits)
+        claims = [
+            ChangeRevision(id=change.id, revision=change.revision, digest=approvals[change.id] if approvals else None)
+            for change in changes.values()
+        ]
+        if refused := await self._series.records.confirm(claims, base=start.base):
+            names = list_names([changes[change_id].name for change_id in refused])
+            cause = f"the approval of {names} has ended" if approvals else f"someone has rejected or dropped {names}"
+            raise Conflict(f"Nothing was merged, because {cause} during the check.")
+        await self._series.refs.move_local_target(start.old_target, top_of(view.tips.target, checked.commits))
+
+        failing = [removal for removal in checked.removals if removal.change.id in proposal.digests]
+        result = MergeResult(list(changes.values()), checked.check, [*proposal.left_out, *failing], evictions=[])
+        try:
+            if self._repository.project.remote:
+                await self._series.records.finish_merge(claims)
+            rest = await self._series.rebuild_in_turn(await self._series.record_findings())
+        except (ClaudeBenchError, GitError, MergeQueuePaused) as error:
+            return result._replace(problem=str(error))  # the merge is done, and the next rebuild continues here
+        return result._replace(evictions=[removal for removal in rest.removals if not removal.is_recorded])
+
+    async def _build_proposal(self, view: SeriesView, proposal: MergeProposal) -> CheckedSeries:
+        """Return the proposed changes as commits on the target that have passed the check."""
+        digests = await digest_changes(
+            self._repository.git, [change for change in view.changes.values() if change.id in proposal.digests]
+        )
+        if altered := [
+            change.name for change in proposal.changes if digests.get(change.id) != proposal.digests[change.id]
+        ]:
+            raise Conflict(f"Nothing was merged, because {list_names(altered)} changed meanwhile. Review again.")
+        others = _exclude_others(view, proposal.digests)
+        if not proposal.is_exact:
+            return await self._series.planner.build_passing(view, others)
+
+        checked = await self._series.planner.build(view, others)
+        self._series.checks.forget_failures()
+        for removal in checked.removals:
+            if removal.change.id in proposal.digests:
+                raise Conflict(await self._explain_refusal(view, removal, proposal.digests))
+        if checked.check.has_failed:
+            description = self._series.planner.describe(view, checked.commits)
+            raise MergeQueuePaused(
+                f"Nothing was merged, because the check fails on {description}. "
+                "If another change is needed, merge them together.",
+                checked.check,
+            )
+        return checked
+
+    async def _explain_refusal(self, view: SeriesView, removal: ChangeRemoval, wanted: Collection[str]) -> str:
+        """Return why a chosen change cannot be merged, with the other changes that the merge needs."""
+        change = removal.change
+        message = f"Nothing was merged, because {change.name} {removal.reason}."
+        if not change.record.accepts(change.revision):
+            return message
+        needed = await self._find_needed(view, wanted)
+        if not needed:
+            return message
+        advice = f"Merge it together with {join_names([other.name for other in needed])}"
+        if rejected := [other.name for other in needed if not other.record.accepts(other.revision)]:
+            advice += f", but first wait for the revision of {list_names(rejected)}, which you rejected"
+        return f"{message} {advice}."
+
+    async def _find_needed(self, view: SeriesView, wanted: Collection[str]) -> list[SeriesChange]:
+        """Return the other changes without which the wanted ones do not apply, or none if no others help.
+
+        It leaves out ever smaller groups of changes. After `SEARCH_PLANS_MAX` plans, the result may have needless ones.
+        """
+
+        async def find_kept(omitted: list[SeriesChange]) -> set[str]:
+            removals = [ChangeRemoval(change, ChangeState.EVICTED, "was not chosen") for change in omitted]
+            plan = await self._series.planner.plan(view, removals)
+            return {step.source.change_id for step in plan.steps}
+
+        kept = await find_kept([])
+        if not kept.issuperset(wanted):
+            return []
+        others = [change for change in view.changes.values() if change.id not in wanted]
+        needless: list[SeriesChange] = []
+        groups = [others]
+        for _ in range(SEARCH_PLANS_MAX):
+            if not groups:
+                break
+            group = groups.pop()
+            remaining = await find_kept([*needless, *group])
+            if remaining.issuperset(wanted):
+                needless += group
+                kept = remaining
+            elif len(group) > 1:
+                middle = len(group) // 2
+                groups += [group[:middle], group[middle:]]
+        return [change for change in others if change.id in kept]
 
 
 def _exclude_others(view: SeriesView, wanted: Collection[str]) -> list[ChangeRemoval]:
@@ -190,49 +244,3 @@ def _exclude_others(view: SeriesView, wanted: Collection[str]) -> list[ChangeRem
         elif not change.record.accepts(change.revision):
             excluded.append(ChangeRemoval(change, ChangeState.EVICTED, "was rejected, and is not revised yet"))
     return excluded
-
-
-async def _explain_refusal(queue: MergeQueue, view: SeriesView, removal: ChangeRemoval, wanted: Collection[str]) -> str:
-    """Return why a chosen change cannot be merged, with the other changes that the merge needs."""
-    change = removal.change
-    message = f"Nothing was merged, because {change.name} {removal.reason}."
-    if not change.record.accepts(change.revision):
-        return message
-    needed = await _find_needed(queue, view, wanted)
-    if not needed:
-        return message
-    advice = f"Merge it together with {join_names([other.name for other in needed])}"
-    if rejected := [other.name for other in needed if not other.record.accepts(other.revision)]:
-        advice += f", but first wait for the revision of {list_names(rejected)}, which you rejected"
-    return f"{message} {advice}."
-
-
-async def _find_needed(queue: MergeQueue, view: SeriesView, wanted: Collection[str]) -> list[SeriesChange]:
-    """Return the other changes without which the wanted ones do not apply, or none if no others help.
-
-    It leaves out ever smaller groups of changes. After `SEARCH_PLANS_MAX` plans, the result may have needless ones.
-    """
-
-    async def find_kept(omitted: list[SeriesChange]) -> set[str]:
-        removals = [ChangeRemoval(change, ChangeState.EVICTED, "was not chosen") for change in omitted]
-        plan = await queue.planner.plan(view, removals)
-        return {step.source.change_id for step in plan.steps}
-
-    kept = await find_kept([])
-    if not kept.issuperset(wanted):
-        return []
-    others = [change for change in view.changes.values() if change.id not in wanted]
-    needless: list[SeriesChange] = []
-    groups = [others]
-    for _ in range(SEARCH_PLANS_MAX):
-        if not groups:
-            break
-        group = groups.pop()
-        remaining = await find_kept([*needless, *group])
-        if remaining.issuperset(wanted):
-            needless += group
-            kept = remaining
-        elif len(group) > 1:
-            middle = len(group) // 2
-            groups += [group[:middle], group[middle:]]
-    return [change for change in others if change.id in kept]

@@ -89,6 +89,19 @@ class ChangeRemoval(NamedTuple):
         return self.change.record.removed_revision >= self.change.revision
 
 
+class WorkBase(NamedTuple):
+    """A commit from which new work starts.
+
+    Args:
+        conflicts: its files with conflicts. The landing branch has none, because it evicts such changes.
+        is_checked: False if it has work that may fail the setup or the check, and that its task must repair.
+    """
+
+    commit: str
+    conflicts: Sequence[str] = ()
+    is_checked: bool = True
+
+
 @dataclass(slots=True, kw_only=True)
 class SeriesView:
     """The series at one moment.
@@ -120,6 +133,11 @@ class SeriesView:
         parents = [*(commit.parent for commit in self.commits), self.tips.published]
         expected = [self.tips.target, *(commit.id for commit in self.commits)]
         return parents != expected or bool(self.removals)
+
+    @property
+    def base(self) -> WorkBase:
+        """The series' tip as it is, even if it needs a rebuild."""
+        return WorkBase(self.tips.landed or self.tips.target)
 
     def find_rewritable(self, change_id: str) -> SeriesCommit | None:
         """Return a change's first commit in the series, if a revision may replace it."""

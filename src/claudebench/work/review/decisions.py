@@ -19,6 +19,7 @@ from claudebench.client.records.change import (
     ScreeningFinding,
 )
 from claudebench.client.records.pull_request import PullRequestRecord, is_pull_series
+from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
 from claudebench.work.forge.issues.records import find_issue
@@ -29,7 +30,7 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import is_taken_over
 from claudebench.work.review.items import UNFINISHED, read_item
-from claudebench.work.review.repository import as_server_call, digest_from_git, find_change, list_tasks
+from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -136,7 +137,7 @@ async def has_unapproved_issue(client: Client, name: str) -> bool:
     change = find_change(client, None, name)
     if not change.task or (change.record and change.record.findings):
         return False
-    issue = await find_issue(as_server_call(client), change.name)
+    issue = await find_issue(as_async(client), change.name)
     return issue is not None and issue.has_unapproved_text
 
 
@@ -164,10 +165,10 @@ async def approve(client: Client, series: ReviewedSeries, name: str) -> None:
     in_git = series.unmerged.get(change.id)
     if not in_git:
         raise Conflict(f"Nothing was approved, because {change.name} {_explain_absence(series, change)}.")
-    digest = await digest_from_git(series.queue, in_git)
+    digest = await digest_from_git(series.repository, in_git)
     if not change.record or change.record.digest != digest:
-        async with series.queue.take_turn() as view:
-            await series.queue.refresh_details(view, [change.id])
+        async with series.landing.take_turn() as view:
+            await series.landing.refresh_details(view, [change.id])
     client.call("change.approve", id=change.id, digest=digest)
 
 
@@ -189,7 +190,7 @@ async def reject(
     change = find_change(client, series, name)
     identity = _identify(series, change)
     if series:  # their code comes from git, and only this clone knows the values of its ignored files
-        comments = series.queue.screener.mask(list(comments))
+        comments = series.repository.screener.mask(list(comments))
         identity |= await _correct_stored_diff(series, change)
     reply = client.call(
         "change.reject",
@@ -207,7 +208,7 @@ async def reject(
     )
     if series:
         rejection.was_merged |= series.is_unpushed(record.id)
-        state = series.queue.conversations.get(record.id)
+        state = series.repository.conversations.get(record.id)
         rejection.agent = state.agent if state and state.conversation else ""
     why = client.call("task.why", id=record.task_id)
     # A busy worker takes the task by itself.
@@ -234,12 +235,12 @@ async def preview_drop(client: Client, series: ReviewedSeries, name: str) -> Dro
         return DropPreview(change, evictions=[], dependents=[], only_closes=only_closes)
     if is_pull_series(record.series):
         return await _preview_pull_request_drop(client, change, record.series)
-    evictions = await series.queue.foresee_drop(series.view, [change.id])
+    evictions = await series.landing.foresee_drop(series.view, [change.id])
     return DropPreview(change, list_affected(evictions), _find_dependents(client, change.name), only_closes=False)
 
 
 async def _preview_pull_request_drop(client: Client, change: NamedChange, series_name: str) -> DropPreview:
-    pull_request = await PullRequestRecords(as_server_call(client)).find(series_name)
+    pull_request = await PullRequestRecords(as_async(client)).find(series_name)
     dependents = _find_dependents(client, change.name)
     return DropPreview(change, evictions=[], dependents=dependents, only_closes=False, pull_request=pull_request)
 
@@ -248,14 +249,13 @@ async def drop(
     client: Client, series: ReviewedSeries, preview: DropPreview, author: str, digest: str | None = None
 ) -> ReviewDrop:
     """Save a change on its branch, record the drop, and rebuild the series. After a kill, this can be repeated."""
-    queue = series.queue
     change = preview.change
     in_git = series.changes.get(change.id)
     if in_git:
-        await queue.refs.keep_locally(in_git.saved_branch, in_git.commits[-1].id)
+        await series.landing.refs.keep_locally(in_git.saved_branch, in_git.commits[-1].id)
         if preview.only_closes and in_git.record.is_in_series:
             # The server must first record that it is probably merged, or the drop would cancel its task.
-            await queue.rebuild()
+            await series.landing.rebuild()
     reply = client.call("change.drop", instanceId=author, digest=digest, **_identify(series, change))
     result = ReviewDrop(
         id=change.name,
@@ -268,11 +268,11 @@ async def drop(
         result.branch = read_item(change.task).branch
     if in_git:
         try:
-            rebuilt = await queue.rebuild()
+            rebuilt = await series.landing.rebuild()
             result.evictions = list_affected(removal for removal in rebuilt.removals if not removal.is_recorded)
         except (MergeQueuePaused, GitError, ClaudeBenchError) as error:  # every later rebuild omits the change
             result.problem = str(error)
-    if result.branch and not await queue.git.resolve(f"refs/heads/{result.branch}"):
+    if result.branch and not await series.repository.git.resolve(f"refs/heads/{result.branch}"):
         result.branch = ""  # only another clone has the commits
     return result
 
@@ -294,28 +294,28 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
         if change.id not in series.unmerged:
             raise Conflict(f"Nothing was merged, because {change.name} {_explain_absence(series, change)}.")
         change_ids.append(change.id)
-    view = await target.view_from_local_target(series.queue, series.view)
+    view = await series.merger.view_from_local_target(series.view)
     approved = [change.id for change in series.unmerged.values() if change.record.approved_by == user]
     unapproved = []
     if approved and not names:
         change_ids = approved
         unapproved = [change.name for change in series.unmerged.values() if change.id not in approved]
-    proposal = await target.propose_merge(series.queue, view, change_ids)
+    proposal = await series.merger.propose(view, change_ids)
     unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
     unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
-    warnings = {change.name: (await series.queue.describe(change)).warnings for change in proposal.changes}
+    warnings = {change.name: (await series.repository.describe(change)).warnings for change in proposal.changes}
     return MergePreview(proposal, unshown, warnings, unapproved)
 
 
 async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> ReviewMerge:
     """Merge the proposed revisions, and no others, into the local target."""
     if proposal.changes:
-        result = await target.merge(series.queue, proposal)
+        result = await series.merger.merge(proposal)
     else:
         result = target.MergeResult([], CheckResult("unchecked"), proposal.left_out, evictions=[])
     return ReviewMerge(
-        target=series.queue.project.target,
-        remote=series.queue.project.remote,
+        target=series.repository.project.target,
+        remote=series.repository.project.remote,
         merged=[change.name for change in result.changes],
         commits=sum(len(change.commits) for change in result.changes),
         check=result.check,
@@ -355,15 +355,15 @@ async def _correct_stored_diff(series: ReviewedSeries, change: NamedChange) -> d
     record = change.record
     if not in_git or not record or not record.details or record.state is not ChangeState.LANDED:
         return {}
-    if record.digest == await digest_from_git(series.queue, in_git):
+    if record.digest == await digest_from_git(series.repository, in_git):
         return {}
-    outcome = await series.queue.describe_landing(in_git, record.details.check, record.details.agent)
+    outcome = await series.repository.describe_landing(in_git, record.details.check, record.details.agent)
     return _report_outcome(series, outcome)
 
 
 def _report_outcome(series: ReviewedSeries, outcome: ChangeOutcome) -> dict[str, Any]:
-    masked = series.queue.screener.mask(outcome)
-    return {"series": series.queue.refs.series, "landed": msgspec.to_builtins(masked)}
+    masked = series.repository.screener.mask(outcome)
+    return {"series": series.landing.name, "landed": msgspec.to_builtins(masked)}
 
 
 def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutcome | None:
@@ -380,7 +380,9 @@ def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutco
 
 async def _is_approved(series: ReviewedSeries, change: SeriesChange, user: str) -> bool:
     """Return whether a user has approved a change as git has it."""
-    return change.record.approved_by == user and change.record.digest == await digest_from_git(series.queue, change)
+    return change.record.approved_by == user and change.record.digest == await digest_from_git(
+        series.repository, change
+    )
 
 
 def _is_merged(series: ReviewedSeries, change: NamedChange) -> bool:

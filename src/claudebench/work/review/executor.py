@@ -11,22 +11,23 @@ import secrets
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
-import msgspec
-
+from claudebench.client.generated.types import ChangeRevision
 from claudebench.client.records.change import ChangeRecord, ChangeState, ExecutorLease
+from claudebench.client.typed_calls import with_timeout
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import TEMPORARY_ERRORS, ClaudeBenchError, Conflict, Stale
 from claudebench.work.git.command import GitError
-from claudebench.work.merge_queue import target
-from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.target import TargetMerger
 from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, excerpt_output, fit, list_names, quote_output
 from claudebench.work.review.repository import digest_from_git, read_reviewed_series
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
 
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.landing import LandingSeries
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesView
     from claudebench.work.review.repository import ReviewedSeries
 
@@ -39,13 +40,13 @@ FAILURES = (ClaudeBenchError, GitError, MergeQueuePaused, OSError)
 
 @asynccontextmanager
 async def executing_decisions(
-    queue: MergeQueue, announce: Callable[[str, str], None]
+    repository: Repository, landing: LandingSeries, client: AsyncClient, announce: Callable[[str, str], None]
 ) -> AsyncIterator[DecisionExecutor]:
     """Carry out the user's waiting and new decisions during the block. Its normal end waits for a running merge.
 
     `announce` receives an event, such as `merge`, and a sentence for the user.
     """
-    executor = DecisionExecutor(queue, announce)
+    executor = DecisionExecutor(repository, landing, client, announce)
     await executor.renew_lease()
     loops = [asyncio.create_task(loop()) for loop in (executor.run_passes, executor.follow_events, executor.keep_alive)]
     try:
@@ -62,8 +63,12 @@ async def executing_decisions(
 class DecisionExecutor:
     """Decides when a pass is due, and reports to the server that this process is alive."""
 
-    def __init__(self, queue: MergeQueue, announce: Callable[[str, str], None]) -> None:
-        self._queue = queue
+    def __init__(
+        self, repository: Repository, landing: LandingSeries, client: AsyncClient, announce: Callable[[str, str], None]
+    ) -> None:
+        self._repository = repository
+        self._landing = landing
+        self._client = client
         self._announce = announce
         self._id = secrets.token_hex(8)
         self._lease = ExecutorLease(user="", merge_clone="", position="")
@@ -78,17 +83,14 @@ class DecisionExecutor:
 
     async def renew_lease(self, lease_ms: int = LEASE_MS, timeout_s: float | None = None) -> None:
         """Send a heartbeat. A pass is due after the first one, and when another clone's executor comes or goes."""
-        queue = self._queue
-        reply = await queue.client.call(
-            "change.heartbeat",
-            series=queue.records.series,
+        server = with_timeout(self._client, timeout_s or self._client.timeout_s)
+        lease = await server.change.heartbeat(
+            series=self._landing.name,
             executor=self._id,
-            clone=queue.refs.local_series,
-            target=to_utf8(queue.project.target),
-            leaseMs=lease_ms,
-            timeout_s=timeout_s,
+            clone=self._landing.refs.local_series,
+            target=to_utf8(self._repository.project.target),
+            lease_ms=lease_ms,
         )
-        lease = msgspec.convert(reply, ExecutorLease)
         if lease.merge_clone != self._lease.merge_clone:
             self._wake()
         self._lease = lease
@@ -99,21 +101,20 @@ class DecisionExecutor:
 
     async def keep_alive(self) -> None:
         """Renew the lease for ever. A pass is also due when the user merges or pushes by hand."""
-        last_move = self._queue.refs.read_target_times()
+        last_move = self._landing.refs.read_target_times()
         while True:
             await asyncio.sleep(HEARTBEAT_S)
             with suppress(ClaudeBenchError):
                 await self.renew_lease()
-                move = self._queue.refs.read_target_times()
+                move = self._landing.refs.read_target_times()
                 if self._needs_retry or move != last_move:
                     self._wake()
                 last_move = move
 
     async def follow_events(self) -> None:
         """Make a pass due after each decision."""
-        queue = self._queue
         while True:
-            stream = queue.client.events(*EVENT_TYPES, after=self._lease.position)
+            stream = self._client.events(*EVENT_TYPES, after=self._lease.position)
             with suppress(ClaudeBenchError):
                 async with aclosing(stream):
                     async for event in stream:
@@ -129,7 +130,7 @@ class DecisionExecutor:
             self._is_due.clear()
             self._needs_retry = False
             try:
-                await DecisionPass(self._queue, self._lease, self._announce).run()
+                await DecisionPass(self._repository, self._landing, self._lease, self._announce).run()
             except TEMPORARY_ERRORS:
                 self._needs_retry = True
             except Exception as error:  # noqa: BLE001 - later decisions still need an executor
@@ -141,7 +142,7 @@ class DecisionExecutor:
         if event_type != "change.landed":
             return True
         # A landing has no digest if the user has accepted a rejected change as it is.
-        records = await self._queue.records.find([change_id])
+        records = await self._landing.records.find([change_id])
         return any(map(_lacks_digest, records.values()))
 
     def _wake(self) -> None:
@@ -152,30 +153,33 @@ class DecisionExecutor:
 class DecisionPass:
     """One pass over the series. It carries out all decisions that wait for this clone."""
 
-    def __init__(self, queue: MergeQueue, lease: ExecutorLease, announce: Callable[[str, str], None]) -> None:
-        self._queue = queue
+    def __init__(
+        self, repository: Repository, landing: LandingSeries, lease: ExecutorLease, announce: Callable[[str, str], None]
+    ) -> None:
+        self._repository = repository
+        self._landing = landing
+        self._merger = TargetMerger(repository, landing)
         self._lease = lease
         self._announce = announce
-        self._clone = queue.refs.local_series
+        self._clone = landing.refs.local_series
 
     async def run(self) -> None:
         """Merge what is requested, finish the drops, and correct the records that git contradicts."""
-        queue = self._queue
-        _, records = await queue.records.list_open(queue.records.series)
+        _, records = await self._landing.records.list_open(self._landing.name)
         # A merge comes first, because it also omits the dropped changes. That saves a check.
         if requests := self._select_requests(records.values()):
             await self._merge_or_explain(requests)
         try:
-            series = await read_reviewed_series(queue)
+            series = await read_reviewed_series(self._repository, self._landing)
         except MergeQueuePaused:  # there is no target, which the command that runs this executor reports
             return
         await self._record_unpushed(series)
         if undigested := [change.id for change in series.unmerged.values() if _lacks_digest(change.record)]:
-            async with queue.take_turn() as view:
-                await queue.refresh_details(view, undigested)
+            async with self._landing.take_turn() as view:
+                await self._landing.refresh_details(view, undigested)
         has_dropped = any(removal.state is ChangeState.DROPPED for removal in series.view.removals)
         if has_dropped or series.view.series.pending_drops:
-            await queue.rebuild()
+            await self._landing.rebuild()
 
     def _select_requests(self, records: Iterable[ChangeRecord]) -> list[ChangeRecord]:
         """Return the changes that this executor's user wants merged into this clone."""
@@ -183,44 +187,42 @@ class DecisionPass:
             record
             for record in records
             if record.merge_requested_by == self._lease.user
-            and record.series == self._queue.records.series
+            and record.series == self._landing.name
             and (record.merge_clone or self._lease.merge_clone) == self._clone
         ]
 
     async def _merge_or_explain(self, requests: list[ChangeRecord]) -> None:
         """Merge all requested changes, or end their requests with the reason why that is impossible."""
-        queue = self._queue
         # A failure is recorded before the turn ends, or the next executor would try again.
         async with AsyncExitStack() as turn:
             try:
-                view = await turn.enter_async_context(queue.take_turn())
+                view = await turn.enter_async_context(self._landing.take_turn())
                 requests = self._select_requests(view.records.values())
                 await self._merge(view, requests)
             except TEMPORARY_ERRORS:
                 raise
             except FAILURES as error:
                 problem = self._describe_failure(error)
-                await queue.records.finish_merge(_to_claims(requests), problem)
+                await self._landing.records.finish_merge(_to_claims(requests), problem)
                 self._announce("merge failed", problem)
 
     async def _merge(self, view: SeriesView, requests: list[ChangeRecord]) -> None:
-        queue = self._queue
-        start = await target.read_start(queue, view)
+        start = await self._merger.read_start(view)
         if start.view.tips.landed != view.tips.landed:
             raise Stale("someone else has moved the landing branch")
         # The local target has these already, by hand or from an executor that was killed.
         unpushed = [record for record in requests if record.id in view.changes and record.id not in start.view.changes]
-        await queue.records.finish_merge(_to_claims(unpushed))
+        await self._landing.records.finish_merge(_to_claims(unpushed))
         remaining = [record for record in requests if record not in unpushed]
         if not remaining:
             return
         await self._require_as_read(view, remaining)
         approvals = {record.id: record.digest for record in remaining}
-        proposal = await target.propose_merge(queue, start.view, approvals.keys())
-        result = await target.merge_in_turn(queue, start, proposal, approvals)
-        text = f"merged {list_names([change.name for change in result.changes])} into {queue.project.target}"
-        if queue.project.remote:
-            text += f" · {queue.project.target} is not pushed to {queue.project.remote} yet"
+        proposal = await self._merger.propose(start.view, approvals.keys())
+        result = await self._merger.merge_in_turn(start, proposal, approvals)
+        text = f"merged {list_names([change.name for change in result.changes])} into {self._repository.project.target}"
+        if self._repository.project.remote:
+            text += f" · {self._repository.project.target} is not pushed to {self._repository.project.remote} yet"
         self._announce("merge", text)
         if result.problem:
             self._announce("review", result.problem)
@@ -232,10 +234,10 @@ class DecisionPass:
         altered = [
             record
             for record in requests
-            if await digest_from_git(self._queue, view.changes[record.id]) != record.digest
+            if await digest_from_git(self._repository, view.changes[record.id]) != record.digest
         ]
         if altered:
-            await self._queue.refresh_details(view, [record.id for record in altered])
+            await self._landing.refresh_details(view, [record.id for record in altered])
             raise Conflict(
                 f"Nothing was merged, because the diff of {_name(altered)} has changed since you approved it. "
                 "Read and approve it again."
@@ -245,14 +247,14 @@ class DecisionPass:
         """Record which changes the user has merged into the local target by hand, or has taken out again."""
         records = [change.record for change in series.view.changes.values()]
         merged = [record for record in records if series.is_unpushed(record.id) and not record.is_unpushed]
-        await self._queue.records.finish_merge(_to_claims(merged))
+        await self._landing.records.finish_merge(_to_claims(merged))
         merged_here = [record for record in records if record.is_unpushed and record.merge_clone == self._clone]
         undone = [record for record in merged_here if not series.is_unpushed(record.id)]
-        problem = f"The change was merged, but your {self._queue.project.target} no longer has it."
-        await self._queue.records.finish_merge(_to_claims(undone), problem)
+        problem = f"The change was merged, but your {self._repository.project.target} no longer has it."
+        await self._landing.records.finish_merge(_to_claims(undone), problem)
 
     def _describe_failure(self, error: Exception) -> str:
-        mask = self._queue.screener.mask
+        mask = self._repository.screener.mask
         reason = fit(mask(error.message if isinstance(error, ClaudeBenchError) else str(error)), REASON_BYTES_MAX)
         output = error.check.output if isinstance(error, MergeQueuePaused) and error.check else ""
         return quote_output(reason, fit(excerpt_output(mask(output)), SHORT_BYTES_MAX, keep_end=True))
@@ -262,8 +264,8 @@ def _lacks_digest(record: ChangeRecord) -> bool:
     return record.state is ChangeState.LANDED and not record.digest
 
 
-def _to_claims(records: list[ChangeRecord]) -> list[RevisionClaim]:
-    return [RevisionClaim(id=record.id, revision=record.landed_revision) for record in records]
+def _to_claims(records: list[ChangeRecord]) -> list[ChangeRevision]:
+    return [ChangeRevision(id=record.id, revision=record.landed_revision) for record in records]
 
 
 def _name(records: list[ChangeRecord]) -> str:

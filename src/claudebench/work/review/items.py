@@ -34,7 +34,7 @@ from claudebench.work.review.diff.parser import parse_diff
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from claudebench.work.merge_queue.records import ServerCall
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.work.review.diff.model import PatchFile
 
 T = TypeVar("T")
@@ -245,11 +245,11 @@ def read_item(task: dict[str, Any] | None, record: ChangeRecord | None = None) -
     return item
 
 
-async def add_forge_records(call: ServerCall, items: Sequence[ReviewItem]) -> None:
+async def add_forge_records(server: AsyncCommands, items: Sequence[ReviewItem]) -> None:
     """Give one workspace's items their issues and pull requests."""
-    issues = await find_issues(call, [item.id for item in items if item.may_have_issue])
+    issues = await find_issues(server, [item.id for item in items if item.may_have_issue])
     series = sorted({item.series for item in items if item.is_for_pull_request})
-    pull_requests = {record.series: record for record in await PullRequestRecords(call).find_many(series)}
+    pull_requests = {record.series: record for record in await PullRequestRecords(server).find_many(series)}
     for item in items:
         item.issue = issues.get(item.id, UNSET)
         item.pull_request = pull_requests.get(item.series, UNSET)

@@ -13,11 +13,11 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from claudebench.client.records.change import ChangeRecord, change_id_of
+from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
 from claudebench.work.forge.links import describe_unattended
 from claudebench.work.git.command import GitError
-from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import LOCAL_LANDED_REF
@@ -29,7 +29,6 @@ from claudebench.work.review.diff.interdiff import interdiff
 from claudebench.work.review.items import STATUSES, ReviewItem, add_forge_records, read_item
 from claudebench.work.review.repository import (
     NamedChange,
-    as_server_call,
     find_change,
     find_task,
     list_open_records,
@@ -39,7 +38,7 @@ from claudebench.work.review.repository import (
 if TYPE_CHECKING:
     from claudebench.client.client import Client
     from claudebench.client.records.change import CodeChange
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.review.diff.model import PatchFile
     from claudebench.work.review.repository import ReviewedSeries
 
@@ -80,7 +79,7 @@ async def read_all(client: Client, series: ReviewedSeries | None, *, with_diffs:
         needs_diff = with_diffs and item.awaits_merge
         if series and change.id in series.unmerged:
             in_git = series.unmerged[change.id]
-            await _load_commits(series.queue, item, in_git, FULL_DIFF_BYTES_MAX if needs_diff else DIFF_BYTES_MAX)
+            await _load_commits(series.repository, item, in_git, FULL_DIFF_BYTES_MAX if needs_diff else DIFF_BYTES_MAX)
         elif needs_diff:
             item = _read_local_item(series, find_change(client, series, change.name))
         if item.change and not needs_diff:
@@ -97,13 +96,13 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
     if item.is_for_pull_request:  # its commits are not on the landing branch
         overview = await _build_overview(client, series, [item])
         if series and item.pull_request and item.group == "stopped":
-            await _load_stopped_work(series.queue, item, item.pull_request.target)
+            await _load_stopped_work(series.repository, item, item.pull_request.target)
         return overview
     in_git = await _find_commits(series, change.record) if series and change.record else None
     if series and in_git:
-        await _load_commits(series.queue, item, in_git, FULL_DIFF_BYTES_MAX)
+        await _load_commits(series.repository, item, in_git, FULL_DIFF_BYTES_MAX)
     elif series and item.branch:
-        await _load_worktree_branch(series.queue, item)
+        await _load_worktree_branch(series.repository, item)
     return await _build_overview(client, series, [item])
 
 
@@ -134,7 +133,7 @@ async def mark_shown(series: ReviewedSeries, items: list[ReviewItem]) -> None:
         return
     complete = {item.change_id for item in items if item.change and not item.change.is_diff_cut}
     changes = [change for change in series.unmerged.values() if change.id in complete]
-    digests = await digest_changes(series.queue, changes)
+    digests = await digest_changes(series.repository.git, changes)
     with suppress(OSError):  # the repository may be read-only
         for change_id, digest in digests.items():
             series.shown.put(change_id, digest)
@@ -172,7 +171,7 @@ def _read_local_item(series: ReviewedSeries | None, change: NamedChange) -> Revi
             item.group = "unpushed"
             item.is_mergeable = False
         else:
-            item.notes.append(f"your {series.queue.project.target} has it anyway, but that is not pushed")
+            item.notes.append(f"your {series.repository.project.target} has it anyway, but that is not pushed")
     elif item.is_mergeable and _is_elsewhere(series, change.record):
         item.group = "elsewhere"
         item.is_mergeable = False
@@ -183,19 +182,19 @@ def _read_local_item(series: ReviewedSeries | None, change: NamedChange) -> Revi
 def _is_elsewhere(series: ReviewedSeries, record: ChangeRecord) -> bool:
     if record.id in series.changes:
         return False
-    return record.series != series.queue.refs.series or any(other.id == record.id for other in series.view.elsewhere)
+    return record.series != series.landing.name or any(other.id == record.id for other in series.view.elsewhere)
 
 
 async def _find_commits(series: ReviewedSeries, record: ChangeRecord) -> SeriesChange | None:
     """Return a change as the series has it, or had it last. Return None if this clone lacks its commits."""
     if change := series.unmerged.get(record.id) or series.changes.get(record.id):
         return change
-    commits = await read_commits(series.queue.git, record.commits)
+    commits = await read_commits(series.repository.git, record.commits)
     return SeriesChange(record, commits) if commits and len(commits) == len(record.commits) else None
 
 
-async def _load_commits(queue: MergeQueue, item: ReviewItem, change: SeriesChange, diff_bytes_max: int) -> None:
-    _replace_content(item, await queue.describe(change, diff_bytes_max))
+async def _load_commits(repository: Repository, item: ReviewItem, change: SeriesChange, diff_bytes_max: int) -> None:
+    _replace_content(item, await repository.describe(change, diff_bytes_max))
     item.commit = change.commits[-1].id
     item.revision = change.revision
     if not item.status:
@@ -204,24 +203,24 @@ async def _load_commits(queue: MergeQueue, item: ReviewItem, change: SeriesChang
         item.notes.append(f"commit {item.commit[:8]} by {signature}")
 
 
-async def _load_worktree_branch(queue: MergeQueue, item: ReviewItem) -> None:
+async def _load_worktree_branch(repository: Repository, item: ReviewItem) -> None:
     """Load the work that has not landed from its branch, if this clone has it."""
     with suppress(GitError, ValueError):  # ValueError: a branch name with a null byte
-        commit = await queue.git.resolve(f"refs/heads/{item.branch}")
+        commit = await repository.git.resolve(f"refs/heads/{item.branch}")
         # The landing branch may have been rebuilt since the work began.
-        base = await queue.git.run("merge-base", "--fork-point", LOCAL_LANDED_REF, commit)
-        _replace_content(item, await describe_change(queue.git, queue.project, [(base, commit)], FULL_DIFF_BYTES_MAX))
+        base = await repository.git.run("merge-base", "--fork-point", LOCAL_LANDED_REF, commit)
+        _replace_content(item, await repository.describe_ranges([(base, commit)], FULL_DIFF_BYTES_MAX))
 
 
-async def _load_stopped_work(queue: MergeQueue, item: ReviewItem, target: str) -> None:
+async def _load_stopped_work(repository: Repository, item: ReviewItem, target: str) -> None:
     """Load what a pull request would have once the user allows it. The stored diff is masked, or withheld."""
     from claudebench.work.forge.pulls.branches import find_remote  # noqa: PLC0415 - only with a forge
 
     with suppress(GitError, ValueError):  # another clone has the work, or its branch name has a null byte
-        remote = await find_remote(queue.git, queue.project)
-        commit = await queue.git.resolve(f"refs/heads/{item.branch}")
-        base = await queue.git.run("merge-base", f"refs/remotes/{remote}/{target}", commit)
-        _replace_content(item, await describe_change(queue.git, queue.project, [(base, commit)], FULL_DIFF_BYTES_MAX))
+        remote = await find_remote(repository.git, repository.project)
+        commit = await repository.git.resolve(f"refs/heads/{item.branch}")
+        base = await repository.git.run("merge-base", f"refs/remotes/{remote}/{target}", commit)
+        _replace_content(item, await repository.describe_ranges([(base, commit)], FULL_DIFF_BYTES_MAX))
 
 
 def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
@@ -236,13 +235,13 @@ def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
 async def _build_overview(client: Client, series: ReviewedSeries | None, items: list[ReviewItem]) -> ReviewOverview:
     pauses = [pause["reason"] for pause in client.call("problem.list")["pauses"]]
     overview = ReviewOverview(pauses=pauses, tasks=items)
-    call = as_server_call(client)
-    await add_forge_records(call, items)
+    server = as_async(client)
+    await add_forge_records(server, items)
     # A dropped change is not listed, but its pull request stays open until a worker closes it.
-    pull_requests = await PullRequestRecords(call).list_active(writable=True)
-    overview.unattended = await describe_unattended(call, pull_requests) or UNSET
+    pull_requests = await PullRequestRecords(server).list_active(writable=True)
+    overview.unattended = await describe_unattended(server, pull_requests) or UNSET
     if series and series.view.tips.landed:
-        check = await series.queue.checks.find_pass(series.view.tips.landed)
+        check = await series.landing.checks.find_pass(series.view.tips.landed)
         overview.check = "passed" if check and check.state == "passed" else "unchecked"
     if task_ids := [item.id for item in items if item.status]:
         usage = client.call("usage.list", by=["task"], tasks=task_ids[:TASKS_MAX])

@@ -10,25 +10,24 @@ import msgspec
 
 from claudebench.base.machine import project
 from claudebench.client.records.change import CHANGE_ID_LENGTH, ChangeRecord, ChangeState, change_id_of
+from claudebench.client.typed_calls import as_async
 from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_from_review
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.local_notes import LocalNotes
-from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.merge_queue.target import view_from_local_target
+from claudebench.work.merge_queue.repository import Repository, open_repository
+from claudebench.work.merge_queue.target import TargetMerger
 from claudebench.work.review.digest import digest_revision
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from claudebench.client.async_client import AsyncClient
     from claudebench.client.client import Client
-    from claudebench.work.merge_queue.queue import QueueReporter
-    from claudebench.work.merge_queue.records import ServerCall
+    from claudebench.work.merge_queue.landing import LandingSeries
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
 
 PAGES_MAX = 20  # of a list; a page has at most 1 MiB
@@ -37,7 +36,8 @@ PAGES_MAX = 20  # of a list; a page has at most 1 MiB
 class ReviewedSeries(NamedTuple):
     """The series at one moment. `unmerged` has its changes, except those that are merged here but not pushed."""
 
-    queue: MergeQueue
+    repository: Repository
+    landing: LandingSeries
     view: SeriesView
     unmerged: dict[str, SeriesChange]
 
@@ -50,7 +50,12 @@ class ReviewedSeries(NamedTuple):
     @property
     def shown(self) -> LocalNotes[str]:
         """The digest of each change whose diff review has printed in this clone, by change id."""
-        return LocalNotes(self.queue.refs.state_dir / "shown", str)
+        return LocalNotes(self.repository.state_dir / "shown", str)
+
+    @property
+    def merger(self) -> TargetMerger:
+        """The object that merges its changes into the local target."""
+        return TargetMerger(self.repository, self.landing)
 
     def is_unpushed(self, change_id: str) -> bool:
         """Return whether the local target has a change, and the remote's target does not."""
@@ -92,45 +97,35 @@ class NamedChange(NamedTuple):
         return str(self.task["id"]) if self.task else self.id
 
 
-async def open_queue(directory: Path, client: Client, lock_client: AsyncClient, reporter: QueueReporter) -> MergeQueue:
-    """Return the merge queue of a repository. Raise `SettingsError` if `claudebench work` was never set up there."""
+async def open_saved_repository(directory: Path, client: Client, on_check: Callable[[str], None]) -> Repository:
+    """Return a repository with its saved settings. Raise `SettingsError` if `claudebench work` never ran there."""
     checkout = await open_checkout(directory)
     settings = project.load(checkout.main)
     if not settings:
         raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
-    call = as_server_call(client)
-    await withhold_tokens_from_review(call)
-    return MergeQueue(Worktrees(checkout, settings), lock_client, reporter, call)
+    await withhold_tokens_from_review(as_async(client))
+    return open_repository(Worktrees(checkout, settings), on_check)
 
 
-def as_server_call(client: Client) -> ServerCall:
-    """Adapt the terminal's client, which alone switches to the user's token when the server requires it."""
-
-    async def call(method: str, /, **params: Any) -> Any:
-        return client.call(method, **msgspec.to_builtins(params))
-
-    return call
-
-
-async def read_reviewed_series(queue: MergeQueue) -> ReviewedSeries:
+async def read_reviewed_series(repository: Repository, landing: LandingSeries) -> ReviewedSeries:
     """Read the series, and record on the server what it has missed. This never waits for a check."""
-    view = await queue.read(strict=False)
+    view = await landing.read(strict=False)
     if view.findings or not all(removal.is_recorded for removal in view.removals):
         # The remote may be down, or the caller may have no right to write.
         with suppress(MergeQueuePaused, Unauthorized, GitError, OSError):
-            await queue.reconcile()
-            view = await queue.read(strict=False)
+            await landing.reconcile()
+            view = await landing.read(strict=False)
     try:
-        local_view = await view_from_local_target(queue, view)
+        local_view = await TargetMerger(repository, landing).view_from_local_target(view)
     except Conflict:  # the targets have diverged, which only prevents a merge
-        local_view = await queue.read(strict=False, target=await queue.refs.read_local_target())
+        local_view = await landing.read(strict=False, target=await landing.refs.read_local_target())
     unmerged = {change.id: change for change in local_view.changes.values() if change.id in view.changes}
-    return ReviewedSeries(queue, view, unmerged)
+    return ReviewedSeries(repository, landing, view, unmerged)
 
 
-async def digest_from_git(queue: MergeQueue, change: SeriesChange) -> str:
+async def digest_from_git(repository: Repository, change: SeriesChange) -> str:
     """Return the digest that the server has for a change if its record is true to git."""
-    details = queue.screener.mask(await queue.describe_for_record(change))
+    details = repository.screener.mask(await repository.describe_for_record(change))
     return await asyncio.to_thread(digest_revision, change.revision, details)
 
 

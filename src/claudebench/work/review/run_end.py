@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
-from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from claudebench.base.identity import member_of
+from claudebench.client.typed_calls import with_timeout
 from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.forge.links import link_pull_request
@@ -87,7 +87,7 @@ class RunEndReporter:
 
     async def _report(self, *, notifies: bool) -> None:
         worked_s = self._worked_s
-        records = PullRequestRecords(partial(self._client.call, timeout_s=REPLY_WITHIN_S))
+        records = PullRequestRecords(with_timeout(self._client, REPLY_WITHIN_S))
         pull_requests = [
             record for record in await records.list_active(writable=True) if record.number or record.is_ready
         ]

@@ -87,7 +87,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
         if reply and not summary:  # the change keeps its message
             summary = worktree.state.message
     is_log = not ending.report.summary and not ending.answer
-    message = find_message(summary, await attempt.queue.commit_style(), is_log=is_log)
+    message = find_message(summary, await attempt.series.commit_style(), is_log=is_log)
     worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
     # Without the heading, an explanation of why nothing has changed could be mistaken for a new message.
     is_repairing_message = worktree.state.is_reworded and worktree.state.phase is RoundPhase.REPAIR
@@ -142,12 +142,12 @@ async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summ
 
 async def _read_own_message(attempt: CodingAttempt, worktree: Worktree, start: str) -> str:
     """Return the message of the agent's own commit, if it has made exactly one since `start`. Otherwise return ''."""
-    others = (start, LANDED, f"refs/heads/{attempt.queue.project.target}")
+    others = (start, LANDED, f"refs/heads/{attempt.repository.project.target}")
     revisions = [f"refs/heads/{worktree.branch}", *(f"^{other}" for other in others)]
-    commits = await read_log(attempt.queue.git, revisions, "--ignore-missing", "--max-count=2")
+    commits = await read_log(attempt.repository.git, revisions, "--ignore-missing", "--max-count=2")
     if len(commits) != 1 or commits[0].is_merge or commits[0].author.items() & OWN_IDENTITY.items():
         return ""
-    return find_message(without_task_trailer(commits[0].message), await attempt.queue.commit_style())
+    return find_message(without_task_trailer(commits[0].message), await attempt.series.commit_style())
 
 
 async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
@@ -203,7 +203,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     previous_conversation = state.conversation
     conversation = state.conversation if is_same_agent(previous_agent, program.name) else ""
     rule = _describe_next_steps(attempt)
-    style = await attempt.queue.commit_style()
+    style = await attempt.series.commit_style()
     if not conversation:
         state.instructions_read = 0
     # Without a prompt, an agent that the program starts gets all instructions from its hooks.
@@ -264,7 +264,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
 
 def _describe_next_steps(attempt: CodingAttempt) -> str:
     """Return the prompt's rule about what happens to the finished work."""
-    check = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
+    check = describe_check(attempt.repository.project.check, attempt.repository.checker.usual_s)
     return f"{check}\n{IN_PULL_REQUEST}" if is_pull_series(attempt.change.series) else check
 
 

@@ -9,7 +9,6 @@ import msgspec
 
 from claudebench.base.identity import member_of
 from claudebench.client.generated.types import InstructionProgress, NewTask, Task
-from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.model import WorkerMetadata, read_metadata
 
 if TYPE_CHECKING:
@@ -18,7 +17,8 @@ if TYPE_CHECKING:
     from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, ScreeningFinding
     from claudebench.client.worker.job import Job
     from claudebench.work.merge_queue.batches import BatchLander
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.merge_queue.series import Series
     from claudebench.work.model import Snapshot, TaskStage
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.slots import AgentSlots
@@ -45,7 +45,8 @@ class CodingAttempt:
     job: Job
     change: ChangeRecord
     programs: ProgramRunner
-    queue: MergeQueue
+    repository: Repository
+    series: Series
     lander: BatchLander
     hooks: CommitHooks
     slots: AgentSlots
@@ -78,7 +79,7 @@ class CodingAttempt:
 
     async def save_parts(self, parts: list[NewTask] | None) -> None:
         """Store the planned subtasks on the server, where a later attempt finds them."""
-        origin = WorkerMetadata(planned_in_sandbox=True) if self.queue.project.sandbox else WorkerMetadata()
+        origin = WorkerMetadata(planned_in_sandbox=True) if self.repository.project.sandbox else WorkerMetadata()
         await self.programs.save_metadata(self.job, {self._parts_key: msgspec.to_builtins(parts), **origin.to_json()})
 
     async def save_metadata(self, metadata: WorkerMetadata) -> None:
@@ -94,7 +95,7 @@ class CodingAttempt:
 
     async def describe_work(self, snapshot: Snapshot, summary: str, author: str) -> CodeChange:
         """Return the details with which review shows work that has not landed."""
-        details = await describe_change(self.queue.git, self.queue.project, [snapshot])
+        details = await self.repository.describe_ranges([snapshot])
         details.summary = summary
         details.agent = author
         return details
@@ -113,11 +114,11 @@ class CodingAttempt:
         """Set the change's state and the given fields, on the server and in `change`."""
         if self.change.is_done:  # an earlier revision has landed meanwhile
             return
-        mask = self.queue.screener.mask
+        mask = self.repository.screener.mask
         self.change = await self.programs.server.change.update(
             self.job.id,
             self.job.epoch,
-            self.queue.records.series,
+            self.series.name,
             cast("Any", state),  # the server refuses the states that are not a worker's to set
             revision=revision,
             repairs=repairs,

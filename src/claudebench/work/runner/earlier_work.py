@@ -7,15 +7,16 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from claudebench.client.records.change import ChangeRecord
     from claudebench.work.merge_queue.history import SeriesCommit
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.merge_queue.series import Series
     from claudebench.work.model import RoundState
     from claudebench.work.worktrees.worktrees import Worktree
 
 
-def inherit_conversation(queue: MergeQueue, worktree: Worktree, change: ChangeRecord) -> None:
+def inherit_conversation(repository: Repository, worktree: Worktree, change: ChangeRecord) -> None:
     """Give a new worktree the conversation and commit message of the one that was removed when its change landed."""
     state = worktree.state
-    last_state = queue.conversations.get(change.id)
+    last_state = repository.conversations.get(change.id)
     if last_state and not state.agent and not state.takeover_start:
         state.agent = last_state.agent
         state.has_preset = last_state.has_preset
@@ -47,10 +48,10 @@ def _is_superseded(state: RoundState, change: ChangeRecord) -> bool:
     return change.landed_revision > max(state.landed_revision, state.revision)
 
 
-async def read_evicted(queue: MergeQueue, worktree: Worktree, change: ChangeRecord) -> list[SeriesCommit]:
+async def read_evicted(series: Series, worktree: Worktree, change: ChangeRecord) -> list[SeriesCommit]:
     """Return the change's commits if they have left the series, and belong into the worktree."""
     was_dropped = change.dropped_revision >= change.landed_revision
     if not change.saved_branch or was_dropped or worktree.has_restored(change.commits):
         return []
-    commits = await queue.read_removed(change)
+    commits = await series.read_removed(change)
     return [] if worktree.has_restored([commit.id for commit in commits]) else commits

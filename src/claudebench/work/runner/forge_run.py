@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from claudebench.client.worker.task_loop import TaskLoop
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.runner.forge_plan import ForgePlan
     from claudebench.work.runner.queues import SeriesQueues
 
@@ -65,28 +66,31 @@ class ForgeRun:
 
 @asynccontextmanager
 async def open_forge_run(
-    plan: ForgePlan, queues: SeriesQueues, report: Callable[[str, str, str], None]
+    plan: ForgePlan,
+    clone: Repository,
+    queues: SeriesQueues,
+    client: AsyncClient,
+    *,
+    report: Callable[[str, str, str], None],
+    announce: Callable[[str, str], None],
 ) -> AsyncIterator[ForgeRun]:
-    """Connect the merge queues to the forge. `report` receives a subject such as `#31`, an event and a text."""
-    queue = queues.landed
-    await remember_repository(queue.git, plan.repository, plan.repository_id, queue.client.workspace)
-    plan = replace(plan, repository=await with_former_key(queue.git, plan.repository))
+    """Connect the merge queues to the forge."""
+    await remember_repository(clone.git, plan.repository, plan.repository_id, client.workspace)
+    plan = replace(plan, repository=await with_former_key(clone.git, plan.repository))
     options = plan.options
     repository = plan.repository.key
-    user_client = AsyncClient(**queue.client.options() | {"token": plan.user_token})
-    async with user_client, open_forge(queue.git, plan.remote) as forge:
+    user_client = AsyncClient(**client.options() | {"token": plan.user_token})
+    async with user_client, open_forge(clone.git, plan.remote) as forge:
         member = (await user_client.member.get_own()).member
         queues.branches.forge = forge
-        issues = IssueSync(forge, user_client.call, label=options.label, mask=queue.screener.mask, report=report)
+        issues = IssueSync(forge, user_client, label=options.label, mask=clone.screener.mask, report=report)
         pulls = PullRequestSync(user_client, forge, queues.branches, report, options.open_max)
         label = (options.label or "").casefold()
         duties = [ForgeDuty(forge_lock_name("issues", repository, member, label), issues.run_pass)]
         if options.opens_pull_requests:
-            queues.mode = PullRequestMode(repository, user_client.call)
+            queues.mode = PullRequestMode(repository, user_client)
             duties.append(ForgeDuty(forge_lock_name("pulls", repository, member), pulls.run_pass))
-        poller = ForgePoller(
-            queue.client, plan.repository, duties, poll_s=plan.poll_s, announce=queue.reporter.announce
-        )
+        poller = ForgePoller(client, plan.repository, duties, poll_s=plan.poll_s, announce=announce)
         pulls.on_ready = poller.request_full_pass
         async with aclosing(pulls):
-            yield ForgeRun(plan, poller, pulls, PullRequestRecords(user_client.call))
+            yield ForgeRun(plan, poller, pulls, PullRequestRecords(user_client))

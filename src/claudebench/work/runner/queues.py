@@ -1,4 +1,4 @@
-"""Chooses the merge queue of a task: the landing branch's, or its pull request's."""
+"""Chooses the series of a task: the landing branch, or its pull request's branch."""
 
 from __future__ import annotations
 
@@ -9,52 +9,76 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.merge_queue.batches import BatchLander
+from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.programs.runner import TaskInterrupted
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
 
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.generated.types import Task
     from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.pulls.branches import PullRequestBranches
     from claudebench.work.merge_queue.checks import CheckedCommit
-    from claudebench.work.merge_queue.queue import MergeQueue
-    from claudebench.work.merge_queue.records import ServerCall
-    from claudebench.work.worktrees.worktrees import Worktrees
+    from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.merge_queue.series import Series
 
 
 ASSIGN_RETRY_S = 10
 
 
 class PullRequestMode(NamedTuple):
-    """Where new tasks get their pull requests, such as `github.com/acme/shop`. `user_call` has the user's token."""
+    """Where new tasks get their pull requests, such as `github.com/acme/shop`. `user` has the user's token."""
 
     repository: str
-    user_call: ServerCall
+    user: AsyncCommands
+
+
+class LandingRoute(NamedTuple):
+    """Where a task's work lands: the repository with the task's target, its series, and the series' lander."""
+
+    repository: Repository
+    series: Series
+    lander: BatchLander
 
 
 @dataclass(slots=True)
 class SharedLander:
     """The lander of a pull request, which runs while a task or its parts use it."""
 
-    lander: BatchLander
+    route: LandingRoute
     running: AsyncExitStack
     users: int = 0
 
 
 class SeriesQueues:
-    """The merge queues of one process. `landed` is the landing branch's queue, and `lander` is its lander.
+    """The series of one process. `landing` is the landing branch, and `lander` is its lander.
 
     With `mode`, new tasks get pull requests. A task that already has a series stays there in any case.
     """
 
-    def __init__(self, worktrees: Worktrees, landed: MergeQueue, agents: int = 1) -> None:
-        self.landed = landed
-        self.lander = BatchLander(landed, agents)
+    def __init__(
+        self,
+        repository: Repository,
+        client: AsyncClient,
+        announce: Callable[[str, str], None],
+        server: AsyncCommands,
+        *,
+        agents: int = 1,
+        opens_pull_requests: bool = False,
+    ) -> None:
+        # Work that builds on the landing branch stays there, and is pushed with it.
+        holds_ci_files = opens_pull_requests and bool(repository.project.remote)
+        self.landing = LandingSeries(repository, client, announce, server, holds_ci_files=holds_ci_files)
+        self.lander = BatchLander(repository, self.landing, agents)
         self.mode: PullRequestMode | None = None
-        self._worktrees = worktrees
+        self._repository = repository
+        self._client = client
+        self._announce = announce
+        self._server = server
         self._agents = agents
         self._landers: dict[str, SharedLander] = {}  # by series
 
@@ -63,28 +87,27 @@ class SeriesQueues:
         """The branches of the pull requests."""
         from claudebench.work.forge.pulls.branches import PullRequestBranches  # noqa: PLC0415 - only with a forge
 
-        return PullRequestBranches(self._worktrees, self.landed.client, self.landed.reporter, self.landed.call)
+        return PullRequestBranches(self._repository, self._client, self._announce, self._server)
 
     async def verify(self, trial: CheckedCommit | None = None) -> CheckedSeries:
-        """Make sure that new tasks can land, as `MergeQueue.verify` does."""
+        """Make sure that new tasks can land, as `LandingSeries.verify` does."""
         if not self.mode:
-            return await self.landed.verify(trial)
-        await self.landed.screener.load_values()
+            return await self.landing.verify(trial)
+        await self._repository.screener.load_values()
         check = await self.branches.verify(trial)
-        self.landed.checks.usual_s = check.seconds
-        self.landed.on_pass(check)
+        self._repository.checker.on_pass(check)
         return CheckedSeries([], check, [])
 
     async def find_pull_request(self, task: Task) -> PullRequestRecord | None:
         """Return the record of a task's latest pull request, which may have ended."""
-        return await PullRequestRecords(self.landed.call).find(task.id)
+        return await PullRequestRecords(self._server).find(task.id)
 
     async def assign(self, task: Task) -> PullRequestRecord | None:
         """Return `find_pull_request` for a task that this worker holds. With `mode`, give it a series first."""
         record = None
         if self.mode:
-            records = PullRequestRecords(self.mode.user_call)
-            target = self.landed.project.target
+            records = PullRequestRecords(self.mode.user)
+            target = self._repository.project.target
             try:
                 record = await records.assign(task.id, task.epoch, self.mode.repository, target)
             except ClaudeBenchError as error:
@@ -94,34 +117,28 @@ class SeriesQueues:
             return record
         return await self.find_pull_request(task)
 
-    async def open_queue(self, record: PullRequestRecord | None) -> MergeQueue:
-        """Return the queue of an active pull request, or else the landing branch's."""
-        if not record or not record.is_active:
-            # Work that builds on the landing branch stays there, and is pushed with it.
-            self.landed.holds_ci_files = bool(self.mode and self.landed.project.remote)
-            return self.landed
-        queue = await self.branches.open_queue(record)
-        queue.is_repairing_target = self.landed.is_repairing_target
-        queue.checks.usual_s = self.landed.checks.usual_s
-        queue.on_pass = self.landed.on_pass
-        return queue
+    async def open_series(self, record: PullRequestRecord | None) -> tuple[Repository, Series]:
+        """Return an active pull request's series, or else the landing branch, with the repository for its target."""
+        if record and record.is_active:
+            return await self.branches.open_series(record)
+        return self._repository, self.landing
 
     @asynccontextmanager
-    async def use_lander(self, record: PullRequestRecord | None) -> AsyncIterator[BatchLander]:
-        """Yield a running lander for the queue that `open_queue` chooses."""
-        queue = await self.open_queue(record)
-        if queue is self.landed:
-            yield self.lander
+    async def use_route(self, record: PullRequestRecord | None) -> AsyncIterator[LandingRoute]:
+        """Yield what `open_series` chooses, with a running lander."""
+        repository, series = await self.open_series(record)
+        if series is self.landing:
+            yield LandingRoute(repository, series, self.lander)
             return
-        series = queue.records.series
-        shared = self._landers.setdefault(series, SharedLander(BatchLander(queue, self._agents), AsyncExitStack()))
+        route = LandingRoute(repository, series, BatchLander(repository, series, self._agents))
+        shared = self._landers.setdefault(series.name, SharedLander(route, AsyncExitStack()))
         shared.users += 1
         try:
             if shared.users == 1:
-                await shared.running.enter_async_context(shared.lander.running())
-            yield shared.lander
+                await shared.running.enter_async_context(shared.route.lander.running())
+            yield shared.route
         finally:
             shared.users -= 1
             if not shared.users:
-                del self._landers[series]
+                del self._landers[series.name]
                 await shared.running.aclose()

@@ -19,8 +19,7 @@ from claudebench.work.merge_queue.batches import ALL_PATHS, RepairHold
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.work.merge_queue.batches import BatchLander
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.runner.attempt import CodingAttempt
 
 THE_CHECK = "/check"  # takes the place of a path if changes clash only in the check, as migration numbers do
 TURN_MAX_S = 900.0  # besides the time for checks; after it, an agent that hangs no longer blocks the others
@@ -29,21 +28,19 @@ LOCKED_PATHS_MAX = 8
 
 
 @asynccontextmanager
-async def take_repair_turn(
-    queue: MergeQueue, lander: BatchLander, hold: RepairHold, *, is_exclusive: bool
-) -> AsyncIterator[None]:
+async def take_repair_turn(attempt: CodingAttempt, hold: RepairHold, *, is_exclusive: bool) -> AsyncIterator[None]:
     """Wait until no other task repairs the files, and hold back this worker's changes to the same lines.
 
     With `is_exclusive`, hold back all its other changes, so that the repair cannot be overtaken again.
     """
     async with AsyncExitStack() as turn:
         for path in sorted(hold.paths)[:LOCKED_PATHS_MAX]:  # a fixed order prevents deadlocks
-            digest = hashlib.sha256(os.fsencode(f"{queue.records.series} {path}")).hexdigest()[:16]
-            await turn.enter_async_context(hold_advisory_lock(queue.client, f"repair-{digest}", wait_s=inf))
-        await turn.enter_async_context(lander.hold_back(RepairHold([ALL_PATHS]) if is_exclusive else hold))
+            digest = hashlib.sha256(os.fsencode(f"{attempt.series.name} {path}")).hexdigest()[:16]
+            await turn.enter_async_context(hold_advisory_lock(attempt.programs.client, f"repair-{digest}", wait_s=inf))
+        await turn.enter_async_context(attempt.lander.hold_back(RepairHold([ALL_PATHS]) if is_exclusive else hold))
 
         async def expire() -> None:
-            await asyncio.sleep(TURN_MAX_S + CHECKS_PER_TURN * queue.checks.usual_s)
+            await asyncio.sleep(TURN_MAX_S + CHECKS_PER_TURN * attempt.repository.checker.usual_s)
             await turn.pop_all().aclose()
 
         expiry = asyncio.create_task(expire())

@@ -18,7 +18,8 @@ from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, run_one_
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.programs.program import Program
     from claudebench.work.runner.worker import WorkerReporter
     from claudebench.work.worktrees.worktrees import Worktrees
@@ -31,7 +32,8 @@ class RejectionReviser:
     `find_agent` returns the guarded program for a name such as `claude:haiku`, or raises.
     """
 
-    queue: MergeQueue
+    client: AsyncClient
+    repository: Repository
     worktrees: Worktrees
     find_agent: Callable[[str], Program]
     reporter: WorkerReporter
@@ -47,8 +49,8 @@ class RejectionReviser:
                 self.reporter.announce("not revised", f"a revision waits for `claudebench work`: {error}")
 
     async def _revise(self, change_id: str) -> None:
-        client = self.queue.client
-        change = (await self.queue.records.find([change_id])).get(change_id)
+        client = self.client
+        change = next(iter((await client.change.list(ids=[change_id])).changes), None)
         if not change or not change.awaits_revision:
             return
         why = await client.task.why(change.task_id)
@@ -56,7 +58,7 @@ class RejectionReviser:
         if why.reason not in NO_WORKER_REASONS and not may_have_role:
             return
         # A custom command is not saved. Its agent's preset is no substitute, because it may permit more.
-        last_run = self.queue.conversations.get(change_id)
+        last_run = self.repository.conversations.get(change_id)
         if not last_run or not last_run.has_preset:
             self.reporter.announce("not revised", f"{change.task_id} waits for `claudebench work` to revise it")
             return

@@ -52,6 +52,7 @@ from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, Com
 
 if TYPE_CHECKING:
     from claudebench.work.merge_queue.history import SeriesCommit
+    from claudebench.work.merge_queue.view import WorkBase
     from claudebench.work.model import Feedback, Snapshot
     from claudebench.work.runner.attempt import CodingAttempt
     from claudebench.work.worktrees.hooks.discovery import CommitHook
@@ -71,15 +72,16 @@ class InstructionWaiting(Exception):
 class TaskRounds:
     """The rounds of one attempt. A round is at most one run of the agent, and one submission."""
 
-    def __init__(self, attempt: CodingAttempt, worktree: Worktree) -> None:
+    def __init__(self, attempt: CodingAttempt, worktree: Worktree, base: WorkBase) -> None:
         self._attempt = attempt
         self._job = attempt.job
-        self._queue = attempt.queue
+        self._repository = attempt.repository
+        self._series = attempt.series
         self._worktree = worktree
         self._state = worktree.state
         self._contested: RepairHold | None = None  # set if the next round needs a repair turn
         self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
-        has_target_conflicts = bool(self._queue.list_conflicts(worktree.base))  # only a pull request can have them
+        has_target_conflicts = worktree.base == base.commit and bool(base.conflicts)  # only in a pull request
         self._is_at_tip = worktree.is_new and not has_target_conflicts
         self._is_conflict_reported = has_target_conflicts  # by the poller
         self._hook_titles: tuple[str, ...] = ()  # the commit hooks of the latest round
@@ -135,7 +137,7 @@ class TaskRounds:
         """Choose the first phase from what has happened to the task and its change since the last attempt."""
         state = self._state
         change = self._attempt.change
-        self._evicted = await read_evicted(self._queue, self._worktree, change)
+        self._evicted = await read_evicted(self._series, self._worktree, change)
         is_resubmitted = state.revision > change.landed_revision
         if self._evicted and not is_resubmitted and not change.awaits_revision:
             # It may well apply and pass again, so no agent runs before it has been tried.
@@ -152,8 +154,9 @@ class TaskRounds:
             self._enter(RoundPhase.WRITE)
         if self._evicted:
             self._is_at_tip = False
-            tip_tree = await self._queue.replayer.tree_of(await self._queue.tip())
-            merged = await self._queue.replayer.apply(self._evicted[0], tip_tree)
+            base = await self._series.read_base()
+            tip_tree = await self._repository.replayer.tree_of(base.commit)
+            merged = await self._repository.replayer.apply(self._evicted[0], tip_tree)
             if merged.conflicts:
                 self._contested = RepairHold(merged.conflicts, self._evicted[-1].tree)
 
@@ -161,7 +164,7 @@ class TaskRounds:
         attempt = self._attempt
         attempt.reporter.set_stage(self._job, TaskStage.WAITING_FOR_REPAIR)
         is_exclusive = attempt.change.repairs >= SHARED_REPAIRS_MAX
-        turn = take_repair_turn(self._queue, attempt.lander, hold, is_exclusive=is_exclusive)
+        turn = take_repair_turn(attempt, hold, is_exclusive=is_exclusive)
         with attempt.slots.lend():
             await repair_turn.enter_async_context(turn)
 
@@ -206,11 +209,11 @@ class TaskRounds:
         """Put the task's work on top of the series. A conflict is left as markers for the agent."""
         attempt = self._attempt
         attempt.reporter.set_stage(self._job, TaskStage.PREPARING)
-        tip = await self._queue.tip()
+        base = await self._series.read_base()
         # That rebuild may have evicted this very change. The task then has a new epoch, and this raises.
         await attempt.update_change(ChangeState.WORKING)
-        conflicts = await self._worktree.update(tip, restore=[commit.id for commit in self._evicted])
-        conflicts = sorted({*conflicts, *self._worktree.adopt_conflicts(self._queue.list_conflicts(tip))})
+        conflicts = await self._worktree.update(base.commit, restore=[commit.id for commit in self._evicted])
+        conflicts = sorted({*conflicts, *self._worktree.adopt_conflicts(base.conflicts)})
         self._evicted = []
         feedback = describe_conflict(conflicts, earlier=self._state.feedback)
         is_reported = feedback["files"] == self._state.feedback.get("files")  # the agent has left their markers
@@ -276,7 +279,7 @@ class TaskRounds:
             return revision
         attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)
         output = ProgramOutput(self._job, attempt.programs.on_line, kind="check")
-        staged = revision._replace(snapshot=snapshot._replace(base=await self._queue.choose_hook_base(snapshot.base)))
+        staged = revision._replace(snapshot=snapshot._replace(base=await self._series.find_hook_base(snapshot.base)))
         try:
             async with attempt.slots.hook_semaphore:
                 accepted = await attempt.hooks.run(hooks, self._worktree.files, staged, output.add)
@@ -319,7 +322,7 @@ class TaskRounds:
         is_undecided = state.revision == latest and latest > change.landed_revision and change.accepts(latest)
         # Only an agent's run or the user can change the message, and a run has cleared `_interrupted`.
         if self._interrupted and is_undecided and not state.is_from_user:
-            changed = await self._queue.git.changed_paths(self._interrupted, snapshot.commit)
+            changed = await self._repository.git.changed_paths(self._interrupted, snapshot.commit)
             if not changed:
                 return latest
         return latest + 1
@@ -332,7 +335,7 @@ class TaskRounds:
         task = self._job.task
         may_have_issue = task.parent_id or ISSUE_LABEL in (task.labels or ())
         server = self._attempt.programs.server
-        issue = await find_issue(server.call, self._job.id) if may_have_issue else None
+        issue = await find_issue(server, self._job.id) if may_have_issue else None
         if issue and not is_pull_series(change.series):  # a pull request closes its issue itself
             draft = add_closing_line(draft, await find_closing_line(server, task, issue))
         is_for_forge = issue or is_pull_series(change.series)
@@ -408,7 +411,9 @@ class TaskRounds:
             case "conflict":  # the markers are written in the repair turn, against the tip of that time
                 await self._record_return(ChangeState.CONFLICT, list_names(verdict.conflicts), verdict, snapshot)
                 self._attempt.reporter.report(self._job, "conflict", f"in {list_names(verdict.conflicts)}")
-                self._contested = RepairHold(verdict.conflicts, await self._queue.replayer.tree_of(snapshot.commit))
+                self._contested = RepairHold(
+                    verdict.conflicts, await self._repository.replayer.tree_of(snapshot.commit)
+                )
             case "overtaken":
                 reason = "it passes alone, but not with newer work"
                 await self._record_return(ChangeState.CHECK_FAILED, reason, verdict, snapshot)

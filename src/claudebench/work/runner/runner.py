@@ -12,9 +12,11 @@ from claudebench.base.retry import doubled_s
 from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, change_id_of
 from claudebench.client.records.issue import PUSH_BLOCKED
 from claudebench.client.records.pull_request import branch_of, is_pull_series
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.job import AskUser, Paused, SplitTask
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, SeriesEnded
+from claudebench.work.merge_queue.view import WorkBase
 from claudebench.work.model import (
     LANDED,
     TaskResult,
@@ -28,7 +30,7 @@ from claudebench.work.model import (
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.earlier_work import inherit_conversation
-from claudebench.work.runner.queues import SeriesQueues
+from claudebench.work.runner.queues import LandingRoute, SeriesQueues
 from claudebench.work.runner.rounds import TaskRounds
 from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.runner.user_work import returning_to_user
@@ -37,8 +39,7 @@ from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
 
 if TYPE_CHECKING:
     from claudebench.client.worker.job import Job
-    from claudebench.work.merge_queue.batches import BatchLander
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.attempt import TaskReporter
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
@@ -55,11 +56,25 @@ class MergeQueueRunner:
     """Runs tasks in the worktrees of one repository, with up to `agents` agents at once. `lander` must be running."""
 
     def __init__(
-        self, programs: ProgramRunner, worktrees: Worktrees, queue: MergeQueue, reporter: TaskReporter, agents: int
+        self,
+        programs: ProgramRunner,
+        worktrees: Worktrees,
+        repository: Repository,
+        reporter: TaskReporter,
+        agents: int,
+        *,
+        opens_pull_requests: bool = False,
     ) -> None:
         self.programs = programs
-        self.queue = queue
-        self.queues = SeriesQueues(worktrees, queue, agents)
+        self.repository = repository
+        self.queues = SeriesQueues(
+            repository,
+            programs.client,
+            reporter.announce,
+            ForwardedCommands(programs.call_until_answered),
+            agents=agents,
+            opens_pull_requests=opens_pull_requests,
+        )
         self.lander = self.queues.lander
         self.hooks = CommitHooks(worktrees.checkout, worktrees.project, reporter.announce)
         self.slots = AgentSlots(agents)
@@ -75,12 +90,12 @@ class MergeQueueRunner:
             Exception: any other outcome, as `TaskLoop` expects it. The work then stays in its worktree.
         """
         self._reporter.set_stage(job, TaskStage.PREPARING)
-        job.mask = self.queue.screener.mask
+        job.mask = self.repository.screener.mask
         try:
             pull_request = await self.queues.assign(job.task)
             has_ended_pull = bool(pull_request and not pull_request.is_active)
-            async with self.queues.use_lander(pull_request) as lander:
-                attempt = await self._land(job, lander, has_ended_pull=has_ended_pull)
+            async with self.queues.use_route(pull_request) as route:
+                attempt = await self._land(job, route, has_ended_pull=has_ended_pull)
         except SeriesEnded as error:
             raise TaskInterrupted(error.reason, SERIES_END_S if self.queues.mode else UNPOLLED_END_S) from None
         except SeriesBlocked as error:
@@ -122,7 +137,9 @@ class MergeQueueRunner:
         else:
             reason = error.reason
             output = error.check.output if error.check else ""
-        self.programs.pool.pause_queue(self.queue.screener.mask(quote_output(reason, output)), self.wait_for_repair)
+        self.programs.pool.pause_queue(
+            self.repository.screener.mask(quote_output(reason, output)), self.wait_for_repair
+        )
 
     def retry_now(self) -> None:
         """Check a paused merge queue at once, and restart the backoff, because its problem may have ended."""
@@ -157,20 +174,21 @@ class MergeQueueRunner:
         refs = (f"refs/heads/{target}", f"refs/remotes/*/{target}", f"refs/heads/{LANDED}")
         return await self._worktrees.checkout.git.run("for-each-ref", *refs)
 
-    async def _land(self, job: Job, lander: BatchLander, *, has_ended_pull: bool) -> CodingAttempt:
+    async def _land(self, job: Job, route: LandingRoute, *, has_ended_pull: bool) -> CodingAttempt:
         """Do whatever the task still needs, and return the attempt with its change's final record."""
-        queue = lander.queue
-        job.mask = queue.screener.mask
+        repository, series, lander = route
+        job.mask = repository.screener.mask
         if has_ended_pull and not _needs_work(job, await self._read_change(job)):
-            tip = await queue.git.resolve("HEAD")  # `tip` would create the landing branch
+            base = WorkBase(await repository.git.resolve("HEAD"))  # `read_base` would create the landing branch
         else:
-            tip = await queue.tip()  # this also records a landing whose worker was killed
-        await queue.screener.load_values()
+            base = await series.read_base()
+        await repository.screener.load_values()
         attempt = CodingAttempt(
             job=job,
             change=await self._read_change(job),
             programs=self.programs,
-            queue=queue,
+            repository=repository,
+            series=series,
             lander=lander,
             hooks=self.hooks,
             slots=self.slots,
@@ -178,9 +196,9 @@ class MergeQueueRunner:
         )
         change = attempt.change
         if _needs_work(job, change):
-            await self._work(attempt, tip)
+            await self._work(attempt, base)
         elif change.is_done and await asyncio.to_thread(_has_local_worktree, job):
-            async with self._worktrees.check_out(job.task, tip) as worktree:
+            async with self._worktrees.check_out(job.task, base.commit) as worktree:
                 if not worktree.is_new:  # otherwise the task's worktree belongs to another clone on this machine
                     await self._clean_up(attempt, worktree)
         if change.is_done and job.task.is_split:  # its landing was reported before its parts ran
@@ -196,29 +214,28 @@ class MergeQueueRunner:
         page = await self.programs.server.change.list(ids=[change_id], details=True)
         return page.changes[0] if page.changes else ChangeRecord(id=change_id)
 
-    async def _work(self, attempt: CodingAttempt, tip: str) -> None:
+    async def _work(self, attempt: CodingAttempt, base: WorkBase) -> None:
         """Open the task's worktree, run rounds until the change has landed, and clean up."""
         job = attempt.job
         await attempt.update_change(ChangeState.WORKING)
         earlier = attempt.change
         setup_output = ProgramOutput(job, self.programs.on_line, kind="setup")
-        is_unchecked = attempt.queue.has_unchecked_work(tip)
         worktree = None
         try:
             async with self._worktrees.check_out(
                 job.task,
-                tip,
+                base.commit,
                 setup_output.add,
-                is_base_unchecked=is_unchecked,
-                series_refs=attempt.queue.refs.branch_refs,
+                is_base_unchecked=not base.is_checked,
+                series_refs=attempt.series.refs.branch_refs,
             ) as worktree:
                 await attempt.save_metadata(WorkerMetadata(worktree=worktree.describe_for_guard(job.epoch)))
-                inherit_conversation(self.queue, worktree, earlier)
+                inherit_conversation(self.repository, worktree, earlier)
                 with returning_to_user(worktree):
-                    await TaskRounds(attempt, worktree).run()
+                    await TaskRounds(attempt, worktree, base).run()
                 attempt.change = await self._read_change(job)
                 if earlier.saved_branch and attempt.change.is_done:
-                    await attempt.queue.delete_restored(earlier, worktree)
+                    await attempt.series.delete_restored(earlier, worktree)
                 await self._clean_up(attempt, worktree)
         except (Exception, asyncio.CancelledError):
             if worktree and not worktree.path.exists():  # it was removed, because it had no change
@@ -239,7 +256,7 @@ class MergeQueueRunner:
         """Remove the worktree of a finished task, unless it has something that did not land."""
         change = attempt.change
         state = worktree.state
-        self.queue.conversations.put(change.id, state)
+        self.repository.conversations.put(change.id, state)
         if change.is_done and state.revision != change.landed_revision:
             leftovers = ["another change for this task"]
         else:

@@ -31,7 +31,7 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
     messages = f"{revision.message}\n\n{revision.follow_up_message}"
     findings = []
     if commit != base or state.is_reworded or state.shown_conflicts:  # otherwise nothing is submitted
-        findings = await attempt.queue.screener.screen(base, commit, messages, attempt.change.allowed)
+        findings = await attempt.repository.screener.screen(base, commit, messages, attempt.change.allowed)
     if findings:
         details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
         _withhold_diff(details)
@@ -45,7 +45,7 @@ async def describe_unfinished(attempt: CodingAttempt, snapshot: Snapshot, summar
     """Return the details of work that was not submitted, without the diff if it has findings or has had them."""
     change = attempt.change
     details = await attempt.describe_work(snapshot, summary, author)
-    if change.findings or await attempt.queue.screener.screen(*snapshot, summary, change.allowed):
+    if change.findings or await attempt.repository.screener.screen(*snapshot, summary, change.allowed):
         _withhold_diff(details)
     return details
 
@@ -58,10 +58,10 @@ def _withhold_diff(details: CodeChange) -> None:
 
 async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: Revision) -> list[ScreeningFinding]:
     """Return the changes to CI files that need the user before a push, and record them with the diff."""
-    queue = attempt.queue
-    if not queue.holds_ci_files:
+    if not attempt.series.holds_ci_files:
         return []
-    findings = await queue.screener.find_ci_changes(*revision.snapshot, is_ci_file, attempt.change.allowed)
+    screener = attempt.repository.screener
+    findings = await screener.find_ci_changes(*revision.snapshot, is_ci_file, attempt.change.allowed)
     if findings:
         details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)

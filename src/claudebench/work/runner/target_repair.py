@@ -11,6 +11,8 @@ from claudebench.errors import Conflict
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.types import Task
     from claudebench.client.worker.job import Job
@@ -58,7 +60,7 @@ async def choose_repair_task(
 
 
 async def _waits_for_merge(client: AsyncClient, task_id: str) -> bool:
-    pull_request = await PullRequestRecords(client.call).find(task_id)
+    pull_request = await PullRequestRecords(client).find(task_id)
     return bool(pull_request and pull_request.is_active and pull_request.is_ready)
 
 
@@ -68,7 +70,8 @@ class TargetRepair:
     With pull requests, the restriction lasts until the target passes, because reviews can return the repair.
     """
 
-    def __init__(self, runner: MergeQueueRunner) -> None:
+    def __init__(self, runner: MergeQueueRunner, announce: Callable[[str, str], None]) -> None:
+        self._announce = announce
         self._runner = runner
         self._repair: tuple[TaskLoop, TargetFails] | None = None
         self._watching: asyncio.Task[None] | None = None
@@ -77,14 +80,14 @@ class TargetRepair:
         """Restrict a loop to the repair task."""
         self._repair = (loop, failure)
         loop.only_task = task_id
-        self._runner.queue.is_repairing_target = True
+        self._runner.repository.checker.begin_target_repair()
         if self._runner.queues.mode:
             self._watching = asyncio.create_task(self._end_after_merge(loop))
 
     async def _end_after_merge(self, loop: TaskLoop) -> None:
         await self._runner.wait_for_repair()
         self._end(loop)
-        self._runner.queue.reporter.announce("resumed", "the check passes again, so the other tasks start")
+        self._announce("resumed", "the check passes again, so the other tasks start")
 
     async def aclose(self) -> None:
         """Stop waiting for the repair's merge."""
@@ -114,4 +117,4 @@ class TargetRepair:
     def _end(self, loop: TaskLoop) -> None:
         self._repair = None
         loop.only_task = ""
-        self._runner.queue.is_repairing_target = False
+        self._runner.repository.checker.end_target_repair()

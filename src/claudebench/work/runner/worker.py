@@ -14,6 +14,7 @@ from claudebench.base.amounts import describe_usage
 from claudebench.base.identity import SANDBOX_ROLE
 from claudebench.client.records.change import ChangeState
 from claudebench.client.records.issue import ISSUE_LABEL
+from claudebench.client.typed_calls import with_timeout
 from claudebench.client.worker.job import AskUser, Paused, ReleaseTask, SplitTask
 from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.client.worker.outcome import log, show_log
@@ -26,8 +27,8 @@ from claudebench.work.forge.links import describe_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import LANDED, TAKEN_OVER, TaskResult, is_taken_over, list_names
 from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
@@ -236,8 +237,8 @@ async def run_one_task(client: AsyncClient, plan: WorkerPlan, task_id: str, repo
     worktrees = plan.worktrees
     assert worktrees
     programs = _create_program_runner(client, plan, reporter)
-    queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
-    runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=1)
+    repository = open_repository(worktrees, reporter.set_check)
+    runner = MergeQueueRunner(programs, worktrees, repository, reporter, agents=1)
     attempts = RunningAttempts()
 
     async def run_attempt(job: Job) -> TaskResult:
@@ -247,7 +248,7 @@ async def run_one_task(client: AsyncClient, plan: WorkerPlan, task_id: str, repo
     loop = _create_loop(programs, plan, run_attempt, tasks_max=1)
     loop.only_task = task_id
     try:
-        with hold_project_folder(queue.refs.state_dir, queue.project.directory), reporter.show():
+        with hold_project_folder(repository.state_dir, repository.project.directory), reporter.show():
             async with runner.lander.running(), programs.pool.control(loop), follow_workspace(loop, client, reporter):
                 await loop.run(until_empty=True)
     finally:
@@ -343,9 +344,12 @@ async def _start_merge_queue(
 ) -> AsyncIterator[StartedQueue]:
     """Yield a task loop whose changes land. The check runs once first; if it fails, the loop starts paused."""
     client = programs.client
-    queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
-    runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=plan.max_concurrency)
-    repair = TargetRepair(runner)
+    repository = open_repository(worktrees, reporter.set_check, plan.choice.save if plan.choice else lambda _: None)
+    opens_pull_requests = bool(plan.forge and plan.forge.options.opens_pull_requests)
+    runner = MergeQueueRunner(
+        programs, worktrees, repository, reporter, plan.max_concurrency, opens_pull_requests=opens_pull_requests
+    )
+    repair = TargetRepair(runner, reporter.announce)
     run_end = RunEndReporter(client, reporter.summarise, reporter.report_forge)
     attempts = RunningAttempts()
 
@@ -362,7 +366,7 @@ async def _start_merge_queue(
     loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
     runner.slots.loop = loop
     try:
-        with hold_project_folder(queue.refs.state_dir, queue.project.directory):
+        with hold_project_folder(repository.state_dir, repository.project.directory):
             async with _open_forge(plan, runner, reporter) as forge:
                 await _run_first_check(runner, repair, loop, plan, reporter)
                 await runner.hooks.announce_start(worktrees.check_path)
@@ -376,7 +380,7 @@ async def _start_merge_queue(
                     forge.poller.running() if forge else nullcontext(),
                     runner.lander.running(),
                     trimming_idle_worktrees(worktrees, client),
-                    executing_decisions(queue, reporter.announce) as executor,
+                    executing_decisions(repository, runner.queues.landing, client, reporter.announce) as executor,
                     run_end.watching(loop),
                 ):
                     # A waiting merge can evict changes, whose tasks belong to this run.
@@ -397,14 +401,21 @@ def _open_forge(
         return nullcontext()
     from claudebench.work.runner.forge_run import open_forge_run  # noqa: PLC0415 - slow to import, and only for a forge
 
-    return open_forge_run(plan.forge, runner.queues, reporter.report_forge)
+    return open_forge_run(
+        plan.forge,
+        runner.repository,
+        runner.queues,
+        runner.programs.client,
+        report=reporter.report_forge,
+        announce=reporter.announce,
+    )
 
 
 async def _report_unattended(client: AsyncClient, reporter: WorkerReporter) -> None:
-    call = partial(client.call, timeout_s=REPLY_WITHIN_S)
+    server = with_timeout(client, REPLY_WITHIN_S)
     with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
-        records = await PullRequestRecords(call).list_active(writable=True)
-        if sentence := await describe_unattended(call, records):
+        records = await PullRequestRecords(server).list_active(writable=True)
+        if sentence := await describe_unattended(server, records):
             reporter.announce("unattended", sentence)
 
 
@@ -412,13 +423,11 @@ async def _run_first_check(
     runner: MergeQueueRunner, repair: TargetRepair, loop: TaskLoop, plan: WorkerPlan, reporter: WorkerReporter
 ) -> None:
     """Report that the merge queue is ready. If it is not, pause it or begin the target's repair."""
-    queue = runner.queue
-    if plan.choice:
-        queue.on_pass = plan.choice.save
+    repository = runner.repository
     assert plan.worktrees
-    read_step = partial(plan.worktrees.check_progress.describe, queue.screener.mask)
+    read_step = partial(plan.worktrees.check_progress.describe, repository.screener.mask)
     try:
-        with reporter.progress(f"running {queue.project.check or 'git'}", read_step):
+        with reporter.progress(f"running {repository.project.check or 'git'}", read_step):
             series = await runner.queues.verify(plan.choice.trial if plan.choice else None)
     except TargetFails as error:
         if plan.choice:
@@ -429,10 +438,14 @@ async def _run_first_check(
                 plan.choice.explain_failure()
         else:
             task_id = await choose_repair_task(
-                queue.client, plan.repair_task, queue.refs.target_name, error, is_sandboxed=bool(queue.project.sandbox)
+                runner.programs.client,
+                plan.repair_task,
+                repository.target_name,
+                error,
+                is_sandboxed=bool(repository.project.sandbox),
             )
             repair.begin(loop, task_id, error)
-            text = f"the check fails on {queue.refs.target_name} · {task_id} repairs it first"
+            text = f"the check fails on {repository.target_name} · {task_id} repairs it first"
             if runner.queues.mode:
                 text += " · the other tasks wait until its pull request is merged"
             reporter.announce("repair", text)
@@ -441,8 +454,10 @@ async def _run_first_check(
     except GitError as error:
         raise SettingsError(str(error)) from None
     else:
-        branch = LANDED if series.commits else queue.project.target
-        reporter.announce("ready", _describe_start(series.check, branch, queue.project.directory, plan.agent_names))
+        branch = LANDED if series.commits else repository.project.target
+        reporter.announce(
+            "ready", _describe_start(series.check, branch, repository.project.directory, plan.agent_names)
+        )
 
 
 def _describe_start(check: CheckResult, branch: str, directory: str, agent_names: Sequence[str]) -> str:
@@ -489,7 +504,7 @@ async def _name_issue(client: AsyncClient, job: Job) -> str:
     if ISSUE_LABEL not in (job.task.labels or ()):
         return ""
     try:
-        issue = await find_issue(partial(client.call, timeout_s=HEARTBEAT_TIMEOUT_S), job.id)
+        issue = await find_issue(with_timeout(client, HEARTBEAT_TIMEOUT_S), job.id)
     except ClaudeBenchError:
         return ""
     return issue.reference if issue else ""
@@ -498,7 +513,7 @@ async def _name_issue(client: AsyncClient, job: Job) -> str:
 async def _withhold_tokens_for(client: AsyncClient, job: Job, reporter: WorkerReporter) -> None:
     """Stop passing on forge tokens when a worker without `--issues` or `--pull-requests` gets a forge's task."""
     try:
-        sentence = await withhold_tokens_for(client.call, job.id)
+        sentence = await withhold_tokens_for(client, job.id)
     except ClaudeBenchError as error:
         raise TaskInterrupted(error.message) from None
     if sentence:
@@ -538,7 +553,7 @@ async def _describe_loss(client: AsyncClient, job: Job) -> tuple[str, str]:
 
 async def _find_pull_request(client: AsyncClient, job: Job) -> PullRequestRecord | None:
     try:
-        return await PullRequestRecords(partial(client.call, timeout_s=HEARTBEAT_TIMEOUT_S)).find(job.id)
+        return await PullRequestRecords(with_timeout(client, HEARTBEAT_TIMEOUT_S)).find(job.id)
     except ClaudeBenchError:
         return None
 

@@ -8,7 +8,6 @@ The check has a worktree of its own, in which no agent runs.
 from __future__ import annotations
 
 import asyncio
-import copy
 import os
 import re
 import socket
@@ -19,7 +18,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
 from claudebench.base.machine.file_locks import try_to_lock, unlock
 from claudebench.base.machine.files import erase, exists_inside, read_small
@@ -223,11 +221,11 @@ class Worktree:
         await self._set_up(tip, commit)
         return conflicts
 
-    def adopt_conflicts(self, paths: list[str]) -> list[str]:
+    def adopt_conflicts(self, paths: Sequence[str]) -> list[str]:
         """Make the task resolve the conflicts in its base. Return those that are new, or still have markers."""
         new = set(paths).difference(self.state.shown_conflicts)
         if paths or self.state.shown_conflicts:
-            self.state.shown_conflicts = paths
+            self.state.shown_conflicts = list(paths)
             self.files.save(conflicts=sorted({*paths, *self.files.record.conflicts}), state=self.state)
         return [path for path in paths if path in new or self.files.has_markers(path)]
 
@@ -559,12 +557,6 @@ class Worktrees:
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
         self.check_progress = CheckProgress()
         self.check_turn = asyncio.Lock()  # gives this process's series the check worktree in order of arrival
-
-    def with_target(self, remote: str, target: str) -> Worktrees:
-        """Return the same worktrees for work that is meant for a remote's branch."""
-        worktrees = copy.copy(self)
-        worktrees.project = replace(self.project, remote=remote, target=target)
-        return worktrees
 
     @asynccontextmanager
     async def check_out(

@@ -11,6 +11,7 @@ from tests.support.sample_changes import PULL_URL, add_pull_request
 from claudebench.cli.commands.task import print_explanation
 from claudebench.client.records.change import LineComment
 from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestState
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.open_tasks import expects_task
 from claudebench.errors import Conflict, Unauthorized
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
@@ -28,11 +29,11 @@ async def test_only_the_user_writes_a_pull_request(team: Team) -> None:
     ada = await team.add("ada")
     bob = await team.add("bob")
     record = await add_pull_request(ada.person)
-    await PullRequestRecords(ada.person.call).deliver(record.series, REVIEW)
+    await PullRequestRecords(ForwardedCommands(ada.person.call)).deliver(record.series, REVIEW)
     task = (await ada.agents.call("task.claim", instanceId="worker-1"))["task"]
 
     for caller in (ada.agents, team.agents, bob.person):
-        records = PullRequestRecords(caller.call)
+        records = PullRequestRecords(ForwardedCommands(caller.call))
         assert await records.list_active()
         with pytest.raises(Unauthorized):
             await records.assign("t-1", task["epoch"], record.repository, "main")
@@ -40,8 +41,8 @@ async def test_only_the_user_writes_a_pull_request(team: Team) -> None:
             await records.record(replace(record, state=PullRequestState.CLOSED))
         with pytest.raises(Unauthorized):
             await records.deliver(record.series, REVIEW)
-    assert await PullRequestRecords(bob.person.call).list_active(writable=True) == []
-    assert await PullRequestRecords(team.operator.call).list_active(writable=True) == []
+    assert await PullRequestRecords(ForwardedCommands(bob.person.call)).list_active(writable=True) == []
+    assert await PullRequestRecords(ForwardedCommands(team.operator.call)).list_active(writable=True) == []
     assert (await ada.agents.call("task.get", id="t-1"))["comments"][0]["isInstruction"]
 
 
@@ -73,7 +74,7 @@ async def test_huge_feedback_is_delivered(team: Team) -> None:
     comments = [LineComment(path="src/a.py", line=line, text="µ " * 3_000) for line in range(300)]
     huge = replace(REVIEW, reason="µ " * 600_000, output="\ud800 " * 600_000 + "1 failed", comments=comments)
 
-    assert await PullRequestRecords(user.call).deliver(record.series, huge) == "delivered"
+    assert await PullRequestRecords(ForwardedCommands(user.call)).deliver(record.series, huge) == "delivered"
     change = await user.call("change.get", id="t-1")
     instruction = (await user.call("task.get", id="t-1"))["comments"][0]["text"]
     assert change["reviewOutput"].endswith("1 failed")

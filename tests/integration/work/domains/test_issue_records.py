@@ -132,7 +132,7 @@ async def test_parts_follow_their_issue(user: AsyncClient) -> None:
     assert await statuses(user) == ["cancelled"] * 3
     for _ in range(2):
         await send(user, comments=[{"key": "1", "text": "Use tabs"}])
-    issue = await find_issue(user.call, "t-1")
+    issue = await find_issue(user, "t-1")
     assert issue
     for closing_line in ("", "Closes #1"):
         part = await user.task.get(str(await claim(user)))
@@ -164,7 +164,7 @@ async def test_open_issues_have_pages(user: AsyncClient) -> None:
     for number in range(1, PAGE_MAX + 1):
         await send(user, number, repository="example.com/acme/other")
     await send(user, 7)
-    assert list(await list_open_issues(user.call, SHOP)) == [7]
+    assert list(await list_open_issues(user, SHOP)) == [7]
 
 
 async def test_member_changes_only_own_issues(user: AsyncClient, shared: Server) -> None:

@@ -23,12 +23,14 @@ from tests.integration.repositories import git
 
 from claudebench.base.machine.project import Project
 from claudebench.client.records.change import ChangeRecord, ChangeState, CheckResult
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.testing.conditions import eventually
 from claudebench.work.commit_message import mark_follow_up, write_message
 from claudebench.work.merge_queue.batches import BatchLander, LandingVerdict, RevisionSubmission
-from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.refs import queue_up
-from claudebench.work.merge_queue.target import MergeProposal, MergeResult, merge, propose_merge, view_from_local_target
+from claudebench.work.merge_queue.repository import open_repository
+from claudebench.work.merge_queue.target import MergeProposal, MergeResult, TargetMerger
 from claudebench.work.model import LANDED, Snapshot, TaskStage
 from claudebench.work.worktrees.check import CheckAborted
 from claudebench.work.worktrees.checkout import Checkout, open_checkout
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.work.worktrees.worktrees import Worktrees
 
     Files = Mapping[str, str | None]  # None deletes a file
 
@@ -82,10 +85,16 @@ class Shop:
         self._call_count = 0
         self.restart()
 
-    def restart(self) -> None:
-        """Forget everything that a worker keeps in memory."""
-        self.queue = MergeQueue(self, self.client, self, self._call)  # type: ignore[arg-type]
-        self.lander = BatchLander(self.queue)
+    def restart(self, worktrees: Worktrees | None = None) -> None:
+        """Forget everything that a worker keeps in memory. With `worktrees`, the project's real check runs."""
+        self.repository = open_repository(worktrees or self, self.set_check)  # type: ignore[arg-type]
+        self.landing = LandingSeries(self.repository, self.client, self.announce, ForwardedCommands(self._call))
+        self.lander = BatchLander(self.repository, self.landing)
+        self.merger = TargetMerger(self.repository, self.landing)
+
+    async def tip(self) -> str:
+        """Return the commit from which new work starts."""
+        return (await self.landing.read_base()).commit
 
     async def _call(self, method: str, /, **params: Any) -> Any:
         self._call_count += 1
@@ -169,9 +178,9 @@ class Shop:
         self, task_id: str, files: Files, base: str = "", depends_on: Sequence[str] = ()
     ) -> RevisionSubmission:
         """Hold a task, and return its next revision on `base` or on the tip. The task is created if it is new."""
-        base = base or await self.queue.tip()
+        base = base or await self.tip()
         task = await self._hold(task_id, depends_on)
-        holder = {"taskId": task_id, "epoch": task["epoch"], "series": self.queue.records.series}
+        holder = {"taskId": task_id, "epoch": task["epoch"], "series": self.landing.name}
 
         async def update(state: ChangeState, **fields: Any) -> Any:
             return await self.client.call("change.update", state=state, **holder, **fields)
@@ -204,14 +213,14 @@ class Shop:
 
     async def write_each(self, *names: str) -> list[RevisionSubmission]:
         """Return the revisions of the tasks from t-1 on, which each add one file to the tip. Reset `checks`."""
-        base = await self.queue.tip()
+        base = await self.tip()
         self.checks.clear()
         return [await self.write(f"t-{number}", {name: name}, base) for number, name in enumerate(names, start=1)]
 
     async def enqueue(self, *submissions: RevisionSubmission) -> list[asyncio.Task[LandingVerdict]]:
         """Submit revisions in this order. No batch starts before all of them wait."""
         verdicts: list[asyncio.Task[LandingVerdict]] = []
-        async with queue_up(self.queue.refs.state_dir / "queue"):
+        async with queue_up(self.repository.state_dir / "queue"):
             waiting_before = len(self.lander._waiting)
             for submission in submissions:
                 verdicts.append(asyncio.create_task(self.lander.submit(submission)))
@@ -256,7 +265,7 @@ class Shop:
 
     async def unmerged(self) -> list[str]:
         """Return the names of the changes in the series."""
-        view = await self.queue.read(strict=False)
+        view = await self.landing.read(strict=False)
         return [change.name for change in view.changes.values()]
 
     async def reject(self, name: str) -> None:
@@ -269,12 +278,12 @@ class Shop:
 
     async def propose(self, *names: str) -> MergeProposal:
         """Plan a merge of some changes, or of all."""
-        view = await view_from_local_target(self.queue, await self.queue.read())
-        return await propose_merge(self.queue, view, [(await self.change(name)).id for name in names])
+        view = await self.merger.view_from_local_target(await self.landing.read())
+        return await self.merger.propose(view, [(await self.change(name)).id for name in names])
 
     async def merge(self, *names: str) -> MergeResult:
         """Merge some changes, or all."""
-        return await merge(self.queue, await self.propose(*names))
+        return await self.merger.merge(await self.propose(*names))
 
 
 class Team(NamedTuple):

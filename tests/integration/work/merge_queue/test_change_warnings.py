@@ -16,7 +16,7 @@ from claudebench.client.records.change import CodeChange, FileChange
 from claudebench.work.git.command import Git
 from claudebench.work.git.diffs import READ_BYTES_MAX, read_diff
 from claudebench.work.merge_queue.changes import describe_change
-from claudebench.work.merge_queue.queue import OPTIONS
+from claudebench.work.merge_queue.repository import OPTIONS
 from claudebench.work.merge_queue.risks.rules import Risk
 from claudebench.work.merge_queue.risks.search import find_risks
 from claudebench.work.model import DIFF_BYTES_MAX, FILES_BYTES_MAX

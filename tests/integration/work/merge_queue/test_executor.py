@@ -38,21 +38,21 @@ async def _request_merge(shop: Shop, *names: str) -> None:
 
 
 async def _execute(shop: Shop) -> None:
-    async with executing_decisions(shop.queue, shop.announce):
+    async with executing_decisions(shop.repository, shop.landing, shop.client, shop.announce):
         pass
 
 
 async def _forge_diff(shop: Shop, true_text: str, false_text: str) -> None:
-    async with shop.queue.take_turn() as view:
+    async with shop.landing.take_turn() as view:
         [change] = view.changes.values()
         forged = change.outcome(ChangeState.LANDED)
-        forged.details = await shop.queue.describe_for_record(change)
+        forged.details = await shop.repository.describe_for_record(change)
         forged.details.diff = forged.details.diff.replace(true_text, false_text)
-        await shop.queue.records.record([forged])
+        await shop.landing.records.record([forged])
 
 
 async def _has_executor(shop: Shop) -> bool:
-    series, _ = await shop.queue.records.list_open(shop.queue.records.series)
+    series, _ = await shop.landing.records.list_open(shop.landing.name)
     return series.has_executor
 
 
@@ -63,8 +63,8 @@ async def test_two_executors_merge_a_double_click_once(shop: Shop) -> None:
     other = await open_shop(shop.path, shop.client)
     shop.checks.clear()
     async with (
-        executing_decisions(shop.queue, shop.announce) as first,
-        executing_decisions(other.queue, shop.announce) as second,
+        executing_decisions(shop.repository, shop.landing, shop.client, shop.announce) as first,
+        executing_decisions(other.repository, other.landing, other.client, shop.announce) as second,
     ):
         await asyncio.gather(first.wait_until_idle(), second.wait_until_idle())
         assert await _has_executor(shop)
@@ -176,10 +176,10 @@ async def test_a_drop_spares_work_that_was_merged_by_hand(shop: Shop) -> None:
 
 async def test_a_record_without_a_digest_gets_one(shop: Shop) -> None:
     """An executor stores the whole diff of 5,000 lines for a landing that was recorded without a digest."""
-    tip = await shop.queue.tip()
+    tip = await shop.tip()
     shop.git("branch", "--force", LANDED, shop.commit_on(tip, {"long": f"{'word ' * 20}\n" * 5000}))
-    [finding] = (await shop.queue.read()).findings
-    await shop.queue.records.record([finding])
+    [finding] = (await shop.landing.read()).findings
+    await shop.landing.records.record([finding])
     assert not (await shop.change(finding.id)).digest
     await _execute(shop)
 
@@ -193,8 +193,8 @@ async def test_the_terminal_merges_only_what_is_approved(shop: Shop) -> None:
     """Without names, a merge takes the approved changes and asks nothing. An agent's credentials cannot start one."""
     await shop.land_each("a", "b")
     with Client(**shop.client.options()) as user:
-        await decisions.approve(user, await read_reviewed_series(shop.queue), "t-2")
-        series = await read_reviewed_series(shop.queue)
+        await decisions.approve(user, await read_reviewed_series(shop.repository, shop.landing), "t-2")
+        series = await read_reviewed_series(shop.repository, shop.landing)
         preview = await decisions.preview_merge(user, series, [])
     assert [change.name for change in preview.proposal.changes] == ["t-2"]
     assert (preview.unshown, preview.unapproved) == ([], ["t-1"])
@@ -209,7 +209,7 @@ async def test_an_approval_survives_the_drop_of_a_changelog_heading(shop: Shop) 
     await shop.land("t-1", {"CHANGELOG.md": f"## Unreleased\n\n- a\n\n{released}"})
     await shop.land("t-2", {"CHANGELOG.md": f"## Unreleased\n\n- a\n- b\n\n{released}"})
     await shop.drop("t-1")
-    await shop.queue.rebuild()
+    await shop.landing.rebuild()
     await _request_merge(shop, "t-2")
     await _execute(shop)
 
@@ -221,7 +221,7 @@ async def test_a_rejected_diff_cannot_be_forged(shop: Shop) -> None:
     await shop.land("t-1", {"run": "harmless\n"})
     await _forge_diff(shop, "harmless", "harmful")
     with Client(**shop.client.options()) as user:
-        await decisions.reject(user, await read_reviewed_series(shop.queue), "t-1", "Again", "ada")
+        await decisions.reject(user, await read_reviewed_series(shop.repository, shop.landing), "t-1", "Again", "ada")
     await _forge_diff(shop, "harmless", "harmful")
 
     record = await shop.client.call("change.get", id="t-1", diff=True, revision=1)
@@ -232,7 +232,7 @@ async def test_a_forged_merge_prevents_no_drop(shop: Shop) -> None:
     """Without a remote, an agent cannot mark its change as merged but not pushed."""
     await shop.land_each("a")
     revisions = [{"id": (await shop.change("t-1")).id, "revision": 1}]
-    await shop.client.call("change.finish_merge", series=shop.queue.records.series, clone="x", revisions=revisions)
+    await shop.client.call("change.finish_merge", series=shop.landing.name, clone="x", revisions=revisions)
 
     assert (await shop.client.call("change.drop", **await _read(shop, "t-1")))["state"] == "dropped"
 
@@ -242,7 +242,7 @@ async def test_ctrl_c_leaves_no_half_written_checkout(shop: Shop) -> None:
     old_target = shop.git("rev-parse", "main")
     commit = shop.commit_on(old_target, {".gitattributes": "b filter=held\n", "b": "b"})
     shop.git("config", "filter.held.smudge", "touch .git/writing; until [ -e .git/go ]; do sleep 0.05; done; cat")
-    move = asyncio.create_task(shop.queue.refs.move_local_target(old_target, commit))
+    move = asyncio.create_task(shop.landing.refs.move_local_target(old_target, commit))
     await eventually((shop.path / ".git/writing").exists)
     move.cancel()
     asyncio.get_running_loop().call_soon((shop.path / ".git/go").touch)

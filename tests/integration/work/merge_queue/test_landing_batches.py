@@ -131,11 +131,11 @@ async def test_a_broken_environment_blames_nobody(shop: Shop) -> None:
     await shop.submit(first)
     third = await shop.write("t-3", {"c": "c"})
     shop.services.clear()
-    for operation in (lambda: shop.submit(second), lambda: shop.submit(third), shop.queue.verify, shop.merge):
+    for operation in (lambda: shop.submit(second), lambda: shop.submit(third), shop.landing.verify, shop.merge):
         with pytest.raises(TargetFails, match="`make test` fails on main"):
             await operation()
     shop.services.add("database")
-    await shop.queue.verify()
+    await shop.landing.verify()
     assert await shop.submit_for_kinds(third) == ["landed"]
     assert shop.log() == ["mine", "t-1", "t-3"]
 
@@ -153,7 +153,7 @@ async def test_hold_back(shop: Shop, path: str, order: list[str]) -> None:
     first = await shop.write("t-1", edited(l3="same line"))
     second = await shop.write("t-2", edited(l15="other line"))
     third = await shop.write("t-3", {"c": "c"})
-    tree = await shop.queue.replayer.tree_of(shop.commit_on(first.snapshot.base, edited(l3="in repair")))
+    tree = await shop.repository.replayer.tree_of(shop.commit_on(first.snapshot.base, edited(l3="in repair")))
     async with shop.lander.running():
         async with shop.lander.hold_back(RepairHold([path], tree)):
             held, other, repair = await shop.enqueue(first, second, replace(third, is_repair=True))

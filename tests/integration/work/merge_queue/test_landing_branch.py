@@ -14,8 +14,6 @@ from tests.integration.work.merge_queue.landing_shop import Crash, Shop, edited,
 from claudebench.base.machine.project import Project
 from claudebench.errors import Stale
 from claudebench.work.commit_message import default_message, write_message
-from claudebench.work.merge_queue.batches import BatchLander
-from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.model import LANDED
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -26,7 +24,7 @@ if TYPE_CHECKING:
 
 async def test_changes_land_as_checked_commits(shop: Shop) -> None:
     """Each change is one commit of the user on top of the last, and only that commit is checked."""
-    start = await shop.queue.tip()
+    start = await shop.tip()
     commits = [await shop.land("t-1", edited(l1="one")), await shop.land("t-2", edited(l9="nine"), start)]
     assert shop.checked_commits == [start, *commits]
     assert shop.git("rev-list", "--reverse", f"main..{LANDED}").split() == commits
@@ -40,7 +38,7 @@ async def test_changes_land_as_checked_commits(shop: Shop) -> None:
 
 async def test_verdicts_without_a_check(shop: Shop) -> None:
     """A revision that conflicts with landed work, or only repeats it, returns without a check."""
-    start = await shop.queue.tip()
+    start = await shop.tip()
     await shop.land("t-1", {"x": "x"})
     conflicting = await shop.write("t-2", {"x": "other"}, start)
     repeating = await shop.write("t-3", {"x": "x"}, start)
@@ -54,8 +52,7 @@ async def test_verdicts_without_a_check(shop: Shop) -> None:
 )
 async def test_the_real_check_and_none(shop: Shop, command: str, expected: tuple[str, str, str]) -> None:
     """The check sees the commit's files, and without a check a change lands as unchecked."""
-    shop.queue = MergeQueue(Worktrees(shop.checkout, Project(target="main", check=command)), shop.client, shop)
-    shop.lander = BatchLander(shop.queue)
+    shop.restart(Worktrees(shop.checkout, Project(target="main", check=command)))
     (verdict,) = await shop.submit(await shop.write("t-1", {"red": "boom"}))
     assert (verdict.kind, verdict.check.state, verdict.check.output) == expected
 
@@ -64,10 +61,10 @@ async def test_a_pass_is_remembered(shop: Shop) -> None:
     """A tree is checked again for another command, but not after a restart."""
     await shop.land_each("x")
     shop.restart()
-    await shop.queue.rebuild()
+    await shop.landing.rebuild()
     assert shop.checks == []
     shop.project = Project(target="main", check="make lint")
-    await shop.queue.tip()
+    await shop.tip()
     assert shop.checks == ["main with t-1"]
 
 
@@ -106,7 +103,7 @@ async def test_hostile_text_forges_nothing(shop: Shop) -> None:
 
 async def test_the_branch_moves_during_the_check(shop: Shop) -> None:
     """The change is put on the new tip and checked again."""
-    theirs = shop.commit_on(await shop.queue.tip(), {"theirs": ""})
+    theirs = shop.commit_on(await shop.tip(), {"theirs": ""})
     shop.during_checks.append(lambda: shop.git("branch", "--force", LANDED, theirs))
     assert await shop.land("t-1", {"x": "x"}) == shop.checked_commits[-1]
     assert shop.log() == ["by hand", "t-1"]
@@ -118,10 +115,10 @@ async def test_a_late_rebuilder_is_fenced(shop: Shop) -> None:
     other = await open_shop(shop.path, shop.client)
     for files in ({"unrelated": ""}, {"excludes-x": ""}):
         commit_files(shop.path, files)
-        async with shop.queue.take_turn() as view:
-            await other.queue.records.begin_rebuild()
+        async with shop.landing.take_turn() as view:
+            await other.landing.records.begin_rebuild()
             with pytest.raises(Stale):
-                await shop.queue.rebuild_in_turn(view)
+                await shop.landing.rebuild_in_turn(view)
     assert shop.git("rev-parse", LANDED) == tip
     assert await shop.states("t-1") == ("landed", "completed")
 
@@ -132,7 +129,7 @@ async def test_a_foreign_commit_is_replayed(shop: Shop) -> None:
     shop.git("branch", "--force", LANDED, foreign)
     names = await shop.unmerged()
     commit_files(shop.path, {"z": "z"}, "mine")
-    await shop.queue.tip()
+    await shop.tip()
     assert await shop.unmerged() == names
     await shop.merge(names[1])
     assert shop.log() == ["mine", "by hand", "t-1"]
@@ -159,9 +156,9 @@ async def test_a_removed_change_that_is_put_back_by_hand(shop: Shop) -> None:
     evicted = await shop.land("t-1", {"b.txt": "task"})
     commit_files(shop.path, {"b.txt": "mine"})
     message = shop.git("log", "-1", "--format=%B", evicted)
-    resolved = shop.commit_on(await shop.queue.tip(), {"b.txt": "both"}, message)
+    resolved = shop.commit_on(await shop.tip(), {"b.txt": "both"}, message)
     shop.git("branch", "--force", LANDED, resolved)
-    await shop.queue.tip()
+    await shop.tip()
     branch = shop.git("branch", "--contains", resolved)
     assert f"saved on {branch}." in shop.announcements[-1]
 
@@ -188,14 +185,14 @@ async def test_identity_and_signature(shop: Shop, tmp_path: Path) -> None:
     shop.git("config", "commit.gpgSign", "yes")
     shop.git("config", "gpg.program", str(gpg))
     with pytest.raises(MergeQueuePaused, match="cannot be signed"):
-        await shop.queue.verify()
+        await shop.landing.verify()
     write_script(gpg, r"cat > /dev/null; printf '\n[GNUPG:] SIG_CREATED \n' >&2; echo SIGNATURE")
     assert "gpgsig SIGNATURE" in shop.git("cat-file", "commit", await shop.land("t-2", {"y": "y"}))
 
 
 async def test_a_stale_lock_and_a_checked_out_branch(shop: Shop) -> None:
     """The lock file of a killed git does not block, and a checkout of the landing branch is never changed."""
-    start = await shop.queue.tip()
+    start = await shop.tip()
     shop.during_checks.append(lambda: shop.git("switch", "--quiet", LANDED))
     with pytest.raises(MergeQueuePaused, match="is checked out in"):
         await shop.land("t-1", {"x": "x"})

@@ -10,7 +10,6 @@ from tests.integration.work.merge_queue.landing_shop import FILES, Crash, Shop, 
 
 from claudebench.errors import Conflict, Stale
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.merge_queue.target import merge
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -76,7 +75,7 @@ async def test_an_event_during_the_check(shop: Shop, event: str) -> None:
         "rejection": lambda: shop.reject("t-2"),
         "drop": lambda: shop.drop("t-2"),
         "commit": lambda: commit_files(shop.path, {"b.txt": "mine"}),
-        "rebuild": other.queue.records.begin_rebuild,
+        "rebuild": other.landing.records.begin_rebuild,
     }
     shop.during_checks.append(actions[event])
     with pytest.raises(Stale if event == "rebuild" else Conflict):
@@ -91,11 +90,11 @@ async def test_only_proposed_patches_are_merged(shop: Shop) -> None:
     await shop.reject("t-1")
     await shop.land("t-1", {"x": "unseen"})
     with pytest.raises(Conflict, match="t-1 changed meanwhile"):
-        await merge(shop.queue, outdated)
+        await shop.merger.merge(outdated)
     proposal = await shop.propose()
     commit_files(shop.path, {"c": "c"}, "mine")
     await shop.land("t-2", {"y": "y"})
-    await merge(shop.queue, proposal)
+    await shop.merger.merge(proposal)
     assert shop.log("main") == ["mine", "t-1"]
 
 
@@ -106,7 +105,7 @@ async def test_a_crash_after_the_target_has_moved(shop: Shop) -> None:
     with pytest.raises(Crash):
         await shop.merge("t-2")
     shop.restart()
-    assert shop.log(await shop.queue.tip()) == ["t-2", "t-1"]
+    assert shop.log(await shop.tip()) == ["t-2", "t-1"]
     assert await shop.states("t-2") == ("merged", "completed")
 
 

@@ -36,7 +36,7 @@ async def test_the_target_takes_some_commits(shop: Shop, how: str) -> None:
     commits = await land_three(shop)
     if how != "fast-forward":
         commit_files(shop.path, edited(l7="mine"), "mine")
-        await shop.queue.tip()
+        await shop.tip()
     if how.startswith("pick"):
         for commit in commits[:2]:
             shop.git("cherry-pick", commit)
@@ -61,7 +61,7 @@ async def test_the_target_changes_squashed_lines_again(shop: Shop) -> None:
     commit_files(shop.path, edited(l5="mine"))
     shop.git("cherry-pick", await shop.land("t-4", {"x": "x"}))
     shop.git("revert", "--no-edit", "HEAD")
-    assert await shop.queue.tip() == shop.git("rev-parse", "main")
+    assert await shop.tip() == shop.git("rev-parse", "main")
     assert shop.announcements == []
 
 
@@ -71,11 +71,11 @@ async def test_probably_merged(shop: Shop) -> None:
     commit = await shop.land("t-1", {"b.txt": text})
     await shop.land("t-2", {"y": "y"}, depends_on=["t-1"])
     commit_files(shop.path, {"b.txt": text.replace("colour", "color", 1)}, "squashed")
-    await shop.queue.reconcile()
+    await shop.landing.reconcile()
     assert await shop.states("t-1") == ("probably_merged", "completed")
     assert shop.git("rev-parse", (await shop.change("t-1")).saved_branch) == commit
     await shop.drop("t-1")
-    await shop.queue.tip()
+    await shop.tip()
     assert shop.log() == ["squashed", "t-2"]
 
 
@@ -85,9 +85,9 @@ async def test_an_amended_or_reset_target(shop: Shop) -> None:
     await shop.land("t-1", {"x": "x"})
     write_files(shop.path, {"key": "public"})
     shop.git("commit", "--all", "--amend", "--message=amended")
-    assert shop.has({"key": "public"}, await shop.queue.tip())
+    assert shop.has({"key": "public"}, await shop.tip())
     commit_files(shop.path, {"feature": "f"}, "feature")
-    await shop.queue.tip()
+    await shop.tip()
     shop.git("reset", "--hard", "HEAD^")
     await shop.merge()
     assert (shop.log("main"), shop.new_files("main")) == (["amended", "t-1"], ["key", "x"])
@@ -95,13 +95,13 @@ async def test_an_amended_or_reset_target(shop: Shop) -> None:
 
 async def test_an_undone_merge_loses_no_task(shop: Shop) -> None:
     """Changes that a reset removes from the target wait for review again."""
-    start = await shop.queue.tip()
+    start = await shop.tip()
     await shop.land("t-1", {"x": "x"})
     await shop.merge()
     commit_files(shop.path, {"c": "c"})
     await shop.land("t-2", {"y": "y"})
     shop.git("reset", "--hard", start)
-    await shop.queue.tip()
+    await shop.tip()
     assert await shop.states("t-1") == ("landed", "completed")
     await shop.merge()
     assert shop.log("main") == ["t-1", "t-2"]
@@ -117,7 +117,7 @@ async def test_an_eviction(shop: Shop, file: str, reason: str) -> None:
     await shop.land("t-4", {"child": ""}, depends_on=["t-2"])
     await shop.land("t-5", {"grandchild": ""}, depends_on=["t-4"])
     commit_files(shop.path, {file: "mine"}, "mine")
-    await shop.queue.tip()
+    await shop.tip()
     assert shop.log() == ["mine", "t-1", "t-3"]
     evicted = [await shop.change(name) for name in ("t-2", "t-4", "t-5")]
     assert [change.reason for change in evicted] == [reason, "depends on t-2", "depends on t-4"]
@@ -135,7 +135,7 @@ async def test_a_crash_during_an_eviction(shop: Shop, command: str) -> None:
     commit_files(shop.path, {"b.txt": "mine"}, "mine")
     shop.crash_before = command
     with pytest.raises(Crash):
-        await shop.queue.tip()
+        await shop.tip()
     assert shop.git("branch", "--points-at", commit)
     shop.restart()
     await shop.land("t-1", {"b.txt": "both"})
@@ -153,7 +153,7 @@ async def test_an_eviction_takes_back_a_waiting_dependant(shop: Shop) -> None:
     async with shop.lander.running():
         with pytest.raises((Conflict, Stale)):
             await verdict
-        await shop.queue.rebuild()  # waits for the end of the batch
+        await shop.landing.rebuild()  # waits for the end of the batch
     assert (shop.log(), shop.checks) == (["mine"], ["main"])
 
 
@@ -162,7 +162,7 @@ async def test_a_flaky_failure_evicts_nothing(shop: Shop) -> None:
     await shop.land_each("x")
     commit_files(shop.path, {"c": "c"}, "mine")
     shop.flaky_failures = 1
-    await shop.queue.tip()
+    await shop.tip()
     assert (shop.log(), shop.checks) == (["mine", "t-1"], ["main with t-1", "main with t-1, second try"])
 
 
@@ -179,23 +179,23 @@ async def test_a_red_target_pauses_until_it_is_fixed(shop: Shop) -> None:
     """A target that fails the check evicts nothing, and the branch stays where it is."""
     tip = await shop.land("t-1", {"x": "x"})
     commit_files(shop.path, {"red": ""})
-    for operation in (shop.queue.tip, shop.merge):
+    for operation in (shop.tip, shop.merge):
         with pytest.raises(TargetFails, match="claudebench work --repair"):
             await operation()
     assert shop.git("rev-parse", LANDED) == tip
     commit_files(shop.path, {"red": None})
-    assert shop.new_files(await shop.queue.tip()) == ["x"]
+    assert shop.new_files(await shop.tip()) == ["x"]
 
 
 async def test_a_task_repairs_a_red_target(shop: Shop) -> None:
     """The series moves to a failing target only together with the fix."""
     await shop.land("t-1", {"x": "x"})
     commit_files(shop.path, {"red": ""}, "mine")
-    shop.queue.is_repairing_target = True
+    shop.repository.checker.begin_target_repair()
     assert await shop.submit_for_kinds(await shop.write("t-2", {"useless": ""})) == ["check failed"]
     assert shop.log() == ["t-1"]
     await shop.land("t-2", {"red": None})
-    shop.queue.is_repairing_target = False
+    shop.repository.checker.end_target_repair()
     await shop.merge()
     assert shop.log("main") == ["mine", "t-1", "t-2"]
 
@@ -213,6 +213,6 @@ async def test_a_trailer_without_its_content(shop: Shop) -> None:
     """A change that the target only names counts as merged, and a branch keeps its content."""
     commit = await shop.land("t-1", {"x": "x"})
     commit_files(shop.path, {"c": "c"}, shop.git("log", "-1", "--format=%B", commit))
-    await shop.queue.rebuild()
+    await shop.landing.rebuild()
     assert await shop.states("t-1") == ("merged", "completed")
     assert "claudebench/t-1-" in shop.git("branch", "--contains", commit)

@@ -54,7 +54,7 @@ async def test_lfs_objects_travel_with_their_commits(team: Team) -> None:
     commit_files(two.path, {"mine": ""})
     two.git("push")
 
-    await two.queue.tip()
+    await two.tip()
 
     assert object_path(two.path / ".git/lfs", VIDEO_ID).read_text() == "frames"
     assert one.git("status", "--porcelain") == two.git("status", "--porcelain") == ""

@@ -27,10 +27,10 @@ async def test_the_evictions_of_a_drop_are_foreseen(shop: Shop) -> None:
     await shop.land_each("x", "y")
     await shop.land("t-3", {"x": "edited"})
     await shop.land("t-4", {"z": "z"}, depends_on=["t-1"])
-    foreseen = await shop.queue.foresee_drop(await shop.queue.read(), [(await shop.change("t-1")).id])
+    foreseen = await shop.landing.foresee_drop(await shop.landing.read(), [(await shop.change("t-1")).id])
     assert [removal.change.name for removal in foreseen] == ["t-3", "t-4"]
     await shop.drop("t-1")
-    await shop.queue.rebuild()
+    await shop.landing.rebuild()
     assert shop.log() == ["t-2"]
     assert await shop.states("t-3") == ("evicted", "pending")
     assert "question" in await shop.client.call("task.get", id="t-4")
@@ -48,7 +48,7 @@ async def test_a_correction_is_folded(shop: Shop) -> None:
     """A rejected change stays in the series, and its correction joins its commit with one check."""
     first, _, _ = await shop.land_each("x", "y", "z")
     await shop.reject("t-2")
-    assert shop.new_files(await shop.queue.tip()) == ["x", "y", "z"]
+    assert shop.new_files(await shop.tip()) == ["x", "y", "z"]
     corrected = await shop.land("t-2", {"y": "better"})
     assert (shop.log(), shop.checks) == (["t-1", "t-2", "t-3"], ["t-2"])
     assert shop.git("rev-parse", f"{corrected}^") == first
@@ -130,7 +130,7 @@ async def test_an_old_revision_is_merged_after_the_fold(shop: Shop) -> None:
     await shop.reject("t-1")
     corrected = await shop.land("t-1", {"debug": None})
     shop.git("merge", rejected)
-    await shop.queue.tip()
+    await shop.tip()
     change = await shop.change("t-1")
     assert (change.state, change.merged_revision) == ("set_aside", 1)
     assert shop.git("rev-parse", change.saved_branch) == corrected
@@ -147,7 +147,7 @@ async def test_an_old_revision_brings_a_deleted_file_back(shop: Shop) -> None:
     await shop.reject("t-1")
     await shop.land("t-1", {"debug": None, **edited(l5="corrected")})
     shop.git("merge", old_tip)
-    await shop.queue.tip()
+    await shop.tip()
     assert (await shop.change("t-1")).state == "set_aside"
 
 
@@ -156,10 +156,10 @@ async def test_unaccepted_work_on_the_target(shop: Shop) -> None:
     _, old_tip = await shop.land_each("x", "y")
     await shop.reject("t-1")
     await shop.drop("t-2")
-    await shop.queue.rebuild()
+    await shop.landing.rebuild()
     shop.git("merge", old_tip)
-    await shop.queue.reconcile()
-    await shop.queue.rebuild()
+    await shop.landing.reconcile()
+    await shop.landing.rebuild()
     page = await shop.client.call("event.list", types=["change.merged"])
     assert [event["payload"]["unaccepted"] for event in page["events"]] == [True, True]
     assert await shop.states("t-1") == ("rejected", "pending")

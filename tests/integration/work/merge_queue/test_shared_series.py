@@ -25,14 +25,14 @@ async def test_two_clones_take_turns(team: Team) -> None:
     first = await one.write("t-1", {"x": "x"})
     second = await two.write("t-2", {"y": "y"})
     await asyncio.gather(one.submit(first), two.submit(second))
-    assert await one.queue.tip() == await two.queue.tip() == git(remote, "rev-parse", LANDED)
+    assert await one.tip() == await two.tip() == git(remote, "rev-parse", LANDED)
     assert (one.new_files(), one.checks, two.checks) == (["x", "y"], ["origin/main", "t-1"], ["t-2"])
 
 
 async def test_a_push_during_the_check(team: Team) -> None:
     """A commit that somebody pushes to the landing branch during a check is not overwritten."""
     _, one, two = team
-    theirs = two.commit_on(await one.queue.tip(), {"theirs": ""})
+    theirs = two.commit_on(await one.tip(), {"theirs": ""})
     one.during_checks.append(lambda: two.git("push", "origin", f"{theirs}:refs/heads/{LANDED}"))
     await one.land("t-1", {"x": "x"})
     assert one.log() == ["by hand", "t-1"]
@@ -41,13 +41,13 @@ async def test_a_push_during_the_check(team: Team) -> None:
 async def test_an_unreliable_remote(team: Team) -> None:
     """A push whose reply is lost has landed, and without the remote the queue pauses while review works."""
     remote, one, _ = team
-    await one.queue.tip()
+    await one.tip()
     write_script(remote / "hooks/reference-transaction", '[ "$1" != committed ] || kill -9 $PPID')
     assert await one.land("t-1", {"x": "x"}) == git(remote, "rev-parse", LANDED)
     remote.rename(remote.with_name("gone"))
     assert await one.unmerged() == ["t-1"]
     with pytest.raises(MergeQueuePaused, match="git can fetch main"):
-        await one.queue.tip()
+        await one.tip()
 
 
 async def test_the_remote_refuses_one_change(team: Team) -> None:
@@ -64,7 +64,7 @@ async def test_the_remote_refuses_one_change(team: Team) -> None:
 async def test_the_remote_refuses_everything(team: Team, explanation: str) -> None:
     """A remote that declines any push pauses the queue, and no change is blamed."""
     remote, one, _ = team
-    await one.queue.tip()
+    await one.tip()
     write_script(remote / "hooks/pre-receive", f"echo {explanation}; exit 1")
     with pytest.raises(MergeQueuePaused, match=explanation):
         await one.land("t-1", {"x": "x"})
@@ -90,16 +90,16 @@ async def test_the_remote_is_down(team: Team) -> None:
     one.git("remote", "set-url", "origin", "http://127.0.0.1:1/shop.git")
     one.git("config", "http.proxy", "")
     with pytest.raises(MergeQueuePaused, match=r"origin cannot be reached \(failed to connect\)\.$"):
-        await one.queue.tip()
+        await one.tip()
 
 
 async def test_a_stale_clone_after_a_drop(team: Team) -> None:
     """A clone that pushes an old landing branch does not bring a dropped change back."""
     remote, one, two = team
     dropped, _ = await one.land_each(".env", "y")
-    await two.queue.tip()
+    await two.tip()
     await one.drop("t-1")
-    await one.queue.rebuild()
+    await one.landing.rebuild()
     two.git("push", "--force", "origin", LANDED)
     await two.merge()
     assert two.log("main") == ["t-2"]
@@ -111,12 +111,12 @@ async def test_an_evicted_change_reaches_another_clone(team: Team) -> None:
     _, one, two = team
     commit = await one.land("t-1", {"b.txt": "task"})
     commit_files(one.path, {"b.txt": "mine"})
-    assert await one.queue.tip() == commit
+    assert await one.tip() == commit
     one.git("push")
-    await one.queue.tip()
+    await one.tip()
     change = await two.change("t-1")
-    await two.queue.refs.fetch_saved(change.saved_branch)
-    assert [found.id for found in await read_commits(two.queue.git, change.commits)] == [commit]
+    await two.landing.refs.fetch_saved(change.saved_branch)
+    assert [found.id for found in await read_commits(two.repository.git, change.commits)] == [commit]
 
 
 async def test_a_merge_pushes_nothing_to_the_target(team: Team) -> None:
@@ -164,8 +164,8 @@ async def test_a_remote_that_is_chosen_later(team: Team) -> None:
     two_alone = await open_shop(two.path, two.client)
     shared_commit = await one_alone.land("t-1", {"x": "x"})
     local_commit = await two_alone.land("t-2", {"y": "y"})
-    assert await one.queue.tip() == await two.queue.tip() == shared_commit
-    assert (await one.change("t-1")).series == one.queue.records.series
+    assert await one.tip() == await two.tip() == shared_commit
+    assert (await one.change("t-1")).series == one.landing.name
     change = await two.change("t-2")
     assert (change.state, two.git("rev-parse", change.saved_branch)) == ("set_aside", local_commit)
 
@@ -177,7 +177,7 @@ async def test_a_forced_push_to_the_target(team: Team) -> None:
     one.git("push")
     await one.land("t-1", {"x": "x"})
     git(remote, "update-ref", "refs/heads/main", "main^")
-    assert two.new_files(await two.queue.tip()) == ["x"]
+    assert two.new_files(await two.tip()) == ["x"]
 
 
 async def test_a_shallow_clone_removes_nothing(team: Team) -> None:
@@ -187,6 +187,6 @@ async def test_a_shallow_clone_removes_nothing(team: Team) -> None:
     git(remote.parent, "clone", "--quiet", "--depth=1", "--no-single-branch", remote.as_uri(), "shallow")
     shallow = await open_shop(remote.parent / "shallow", one.client, "origin")
     with pytest.raises(MergeQueuePaused, match="shallow"):
-        await shallow.queue.tip()
+        await shallow.tip()
     shallow.git("fetch", "--unshallow")
-    assert await shallow.queue.tip() == tip
+    assert await shallow.tip() == tip

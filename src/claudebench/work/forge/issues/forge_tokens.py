@@ -12,23 +12,23 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
-    from claudebench.work.merge_queue.records import ServerCall
+    from claudebench.client.generated.async_commands import AsyncCommands
 
 
-async def withhold_tokens_from_review(call: ServerCall) -> None:
+async def withhold_tokens_from_review(server: AsyncCommands) -> None:
     """Stop passing on forge tokens if any task has an issue. A merge or a drop checks other tasks' changes too."""
     if TOKEN_VARIABLES.intersection(os.environ):
-        page = await call("task.list", label=ISSUE_LABEL, limit=1)
-        if page["tasks"]:
+        page = await server.task.list(label=ISSUE_LABEL, limit=1)
+        if page.tasks:
             withhold_tokens()
 
 
-async def withhold_tokens_for(call: ServerCall, task_id: str) -> str:
+async def withhold_tokens_for(server: AsyncCommands, task_id: str) -> str:
     """Stop passing on forge tokens if a task is a forge's. Return a sentence about that, or '' if nothing changes."""
     names = sorted(TOKEN_VARIABLES.intersection(os.environ))
     if not names:
         return ""
-    link = await find_issue(call, task_id) or await PullRequestRecords(call).find(task_id)
+    link = await find_issue(server, task_id) or await PullRequestRecords(server).find(task_id)
     if not link:
         return ""
     withhold_tokens()

@@ -20,8 +20,8 @@ from claudebench.work.forge.markdown import to_markdown
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeThread
-    from claudebench.work.merge_queue.records import ServerCall
 
 HEADINGS = {"question": "**ClaudeBench has a question.**", "no change": "**The agent has changed nothing.** It wrote:"}
 # Such questions name a secret's place, a CI file, or a command on the user's machine. Only the user can settle them.
@@ -50,13 +50,13 @@ def without_answers(comments: Sequence[ForgeComment]) -> list[ForgeComment]:
 
 @dataclass(frozen=True, slots=True)
 class QuestionMirror:
-    """Keeps questions and their comments in step. `call` needs the user's token, and `mask` hides secrets.
+    """Keeps questions and their comments in step. `server` needs the user's token, and `mask` hides secrets.
 
     `on_answer` receives each reply that has answered a question.
     """
 
     forge: Forge
-    call: ServerCall
+    server: AsyncCommands
     mask: Callable[[str], str]
     on_answer: Callable[[ForgeThread, ForgeComment], None] | None = None
 
@@ -88,7 +88,7 @@ class QuestionMirror:
         if not key or not comment.body.rstrip().endswith(INVITATION):
             return None
         try:
-            task: dict[str, Any] = await self.call("task.get", id=key["task"])
+            task: dict[str, Any] = await self.server.call("task.get", id=key["task"])
         except NotFound:
             return None
         is_from_this_server = change_id_of(task["id"], task["createdAt"]) == key["change"]
@@ -115,9 +115,9 @@ class QuestionMirror:
         answer = to_task_comment(reply)
         assert answer
         try:
-            await self.call("task.answer", id=task["id"], epoch=task["epoch"], text=answer.text)
+            await self.server.call("task.answer", id=task["id"], epoch=task["epoch"], text=answer.text)
         except (Conflict, Stale):  # the user or another worker was faster
-            return _has_received(await self.call("task.get", id=task["id"]), reply)
+            return _has_received(await self.server.call("task.get", id=task["id"]), reply)
         return True
 
     async def _post_next(

@@ -30,9 +30,9 @@ from claudebench.work.model import list_names
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.issue import IssueRecord, IssueState
     from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeIssue, ForgePullRequest
-    from claudebench.work.merge_queue.records import ServerCall
 
 REREADS_MAX = 10  # in one pass, of issues that must be polled one by one
 ASKING_MAX = 1_000
@@ -54,23 +54,23 @@ class IssuePass:
 class IssueSync:
     """Follows the issues with a label, and the issues that were imported by URL.
 
-    `call` needs the user's token, and `mask` hides secrets. `report` receives a subject, an event and a text.
+    `server` needs the user's token, and `mask` hides secrets. `report` receives a subject, an event and a text.
     """
 
     def __init__(
         self,
         forge: Forge,
-        call: ServerCall,
+        server: AsyncCommands,
         *,
         label: str | None,
         mask: Callable[[str], str],
         report: Callable[[str, str, str], None],
     ) -> None:
         self._forge = forge
-        self._call = call
+        self._server = server
         self._label = label or ""
         self._report = report
-        self._questions = QuestionMirror(forge, call, mask, self._report_answer)
+        self._questions = QuestionMirror(forge, server, mask, self._report_answer)
         self._is_first_pass = True
         self._synced: dict[int, tuple[ForgeIssue, list[str]]] = {}  # each issue with its question keys
         self._unlisted: dict[int, ForgeIssue | None] = {}  # the least recently read comes first
@@ -98,14 +98,14 @@ class IssueSync:
 
     async def _begin_pass(self) -> IssuePass:
         repository = self._forge.repository.key
-        caller = await self._call("member.get_own")
-        records = await list_open_issues(self._call, repository)
+        caller = await self._server.call("member.get_own")
+        records = await list_open_issues(self._server, repository)
         issues = await self._forge.list_issues(self._label) if self._label else []
         listed = {issue.number: issue for issue in issues if issue.is_open and issue.has_label(self._label)}
-        page = await self._call("task.list", status="asking", order="asc", limit=ASKING_MAX)
+        page = await self._server.call("task.list", status="asking", order="asc", limit=ASKING_MAX)
         tasks = {task["id"]: task for task in page["tasks"] if public_question_key(task)}
         asking = defaultdict(list)
-        for task_id, record in (await find_issues(self._call, list(tasks))).items():
+        for task_id, record in (await find_issues(self._server, list(tasks))).items():
             if record.repository == repository:
                 asking[record.number].append(tasks[task_id])
         return IssuePass(caller["member"], records, listed, asking)
@@ -159,7 +159,7 @@ class IssueSync:
     async def _sync_listed(self, known: IssuePass, issue: ForgeIssue) -> None:
         number = issue.number
         known.visited.add(number)
-        record = known.records.get(number) or await find_by_number(self._call, self._forge.repository.key, number)
+        record = known.records.get(number) or await find_by_number(self._server, self._forge.repository.key, number)
         if record and record.member != known.member:
             self._synced[number] = _sync_state(known, issue)
             self._note(number, "taken", f"{record.task_id} belongs to {record.member or OWNER}")
@@ -233,7 +233,7 @@ class IssueSync:
         """Create or update an open issue's task."""
         comments = await self._sync_thread(issue, known.asking.get(issue.number, []))
         label = self._label if issue.has_label(self._label) else ""
-        update = await import_issue(self._call, self._forge.repository, issue, comments, label=label)
+        update = await import_issue(self._server, self._forge.repository, issue, comments, label=label)
         self._report_update(issue, update, known.records.get(issue.number))
         known.records[issue.number] = update.issue
         self._synced[issue.number] = _sync_state(known, issue)
@@ -249,7 +249,7 @@ class IssueSync:
     ) -> None:
         if not issue:
             await self._forge.check_access()  # without access, every issue seems to be deleted
-        reply = await self._call(
+        reply = await self._server.call(
             "issue.withdraw",
             repository=record.repository,
             number=record.number,
@@ -265,7 +265,7 @@ class IssueSync:
 
     async def _choose_cancellation(self, record: IssueRecord) -> str:
         """Return which tasks a withdrawal cancels. Cancelling a completed task closes its pull request."""
-        recorded = await PullRequestRecords(self._call).find(record.task_id)
+        recorded = await PullRequestRecords(self._server).find(record.task_id)
         if not recorded or not recorded.is_active:
             return "uncompleted"
         # The merge that has closed the issue may not be recorded yet.

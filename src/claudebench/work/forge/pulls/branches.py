@@ -1,4 +1,4 @@
-"""The git side of a repository's pull requests: their merge queues, and the checks after the target has moved."""
+"""The git side of a repository's pull requests: their series, and the checks after the target has moved."""
 
 from __future__ import annotations
 
@@ -9,27 +9,26 @@ from claudebench.client.records.change import CheckResult
 from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PULL_SERIES_PREFIX, PullRequestState
 from claudebench.errors import Stale
 from claudebench.work.forge.api.model import ForgeError
+from claudebench.work.merge_queue.checks import SeriesChecks
 from claudebench.work.merge_queue.history import read_merged_revisions
-from claudebench.work.merge_queue.plan import CheckedSeries, TargetFails
+from claudebench.work.merge_queue.plan import CheckedSeries, TargetFails, require_passing_target
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
-from claudebench.work.merge_queue.pull_branch.series import PullRequestQueue
-from claudebench.work.merge_queue.queue import MergeQueue
-from claudebench.work.merge_queue.refs import SeriesEnded
+from claudebench.work.merge_queue.pull_branch.series import PullSeries
+from claudebench.work.merge_queue.refs import LandingRefs, SeriesEnded
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from claudebench.base.machine.project import Project
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import Forge
     from claudebench.work.git.command import Git
     from claudebench.work.merge_queue.checks import CheckedCommit
     from claudebench.work.merge_queue.pull_branch.history import TrialMerge
-    from claudebench.work.merge_queue.queue import QueueReporter
-    from claudebench.work.merge_queue.records import ServerCall
-    from claudebench.work.worktrees.worktrees import Worktrees
+    from claudebench.work.merge_queue.repository import Repository
 
 SERIES_NAME = re.compile(r"t-[-0-9a-f]{1,40}")  # anybody with write access can push other names
 
@@ -69,26 +68,28 @@ class PullRequestBranches:
     """
 
     def __init__(
-        self, worktrees: Worktrees, client: AsyncClient, reporter: QueueReporter, call: ServerCall | None = None
+        self, repository: Repository, client: AsyncClient, announce: Callable[[str, str], None], server: AsyncCommands
     ) -> None:
+        """Create the branches. The arguments are those of `PullSeries`."""
         self.forge: Forge | None = None
-        self._worktrees = worktrees
+        self._repository = repository
         self._client = client
-        self._reporter = reporter
-        self._call = call or client.call
+        self._announce = announce
+        self._server = server
         self._remote = ""
         self._verdicts: dict[str, BranchVerdict] = {}  # the latest of each series
 
-    async def open_queue(self, record: PullRequestRecord) -> PullRequestQueue:
-        """Return a new merge queue for a pull request."""
-        worktrees = await self._worktrees_for(record.target)
-        return PullRequestQueue(
-            worktrees, self._client, self._reporter, self._call, series=record.series, is_open=self._is_open
+    async def open_series(self, record: PullRequestRecord) -> tuple[Repository, PullSeries]:
+        """Return the repository with a pull request's target, and the pull request's series."""
+        repository = await self._with_target(record.target)
+        series = PullSeries(
+            repository, self._client, self._announce, self._server, name=record.series, is_open=self._is_open
         )
+        return repository, series
 
-    async def _worktrees_for(self, target: str) -> Worktrees:
-        self._remote = self._remote or await find_remote(self._worktrees.checkout.git, self._worktrees.project)
-        return self._worktrees.with_target(self._remote, target)
+    async def _with_target(self, target: str) -> Repository:
+        self._remote = self._remote or await find_remote(self._repository.git, self._repository.project)
+        return self._repository.with_target(self._remote, target)
 
     async def _is_open(self, record: PullRequestRecord) -> bool | None:
         if not self.forge:
@@ -103,27 +104,27 @@ class PullRequestBranches:
 
         `trial` is a check that has just run. It counts as the first try on its commit.
         """
-        worktrees = await self._worktrees_for(self._worktrees.project.target)
-        queue = MergeQueue(worktrees, self._client, self._reporter, self._call)
-        target = await queue.refs.fetch_target()
-        await self._forget_ended(queue)
-        await queue.screener.load_values()
-        await queue.refs.require_push_access(await queue.replayer.write_empty(target))
+        repository = await self._with_target(self._repository.project.target)
+        refs = LandingRefs(repository.git, repository.checkout.common_dir, repository.project, self._announce)
+        target = await refs.fetch_target()
+        await self._forget_ended()
+        await repository.screener.load_values()
+        await refs.require_push_access(await repository.replayer.write_empty(target))
+        checks = SeriesChecks(repository.checker)
         if trial:
-            await queue.checks.record(trial.commit, trial.result)
-        is_tried = trial is not None and trial.commit == target
-        is_trusted = is_tried or await queue.checks.has_recent_pass(target)
-        return await queue.planner.require_passing_target(target, trusts_earlier_pass=is_trusted)
+            await checks.record(trial.commit, trial.result)
+        is_trusted = not await checks.needs_first_check(target, trial)
+        return await require_passing_target(repository, checks, target, trusts_earlier_pass=is_trusted)
 
-    async def _forget_ended(self, queue: MergeQueue) -> None:
+    async def _forget_ended(self) -> None:
         """Remove this clone's refs and locks of the pull requests whose end another machine has handled."""
-        refs = await queue.git.run("for-each-ref", f"refs/remotes/{self._remote}/{PULL_BRANCH_PREFIX}")
+        refs = await self._repository.git.run("for-each-ref", f"refs/remotes/{self._remote}/{PULL_BRANCH_PREFIX}")
         names = {ref.rpartition("/")[2] for ref in refs.splitlines()}
-        names.update(folder.name for folder in (queue.refs.state_dir / TURNS_FOLDER).glob("*"))
+        names.update(folder.name for folder in (self._repository.state_dir / TURNS_FOLDER).glob("*"))
         series = [PULL_SERIES_PREFIX + name for name in names if SERIES_NAME.fullmatch(name)]
-        for record in await PullRequestRecords(self._call).find_many(series):
+        for record in await PullRequestRecords(self._server).find_many(series):
             if not record.is_active:
-                ended = await self.open_queue(record)
+                _, ended = await self.open_series(record)
                 await ended.refs.delete(merged_head="")
 
     async def recheck(self, record: PullRequestRecord, *, forge_sees_conflict: bool = False) -> BranchVerdict:
@@ -131,68 +132,68 @@ class PullRequestBranches:
 
         The branch is pushed only if the forge sees a conflict that our merge resolves, or the target was rewritten.
         """
-        queue = await self.open_queue(record)
+        repository, series = await self.open_series(record)
         try:
-            view = await queue.read()
+            view = await series.read()
             trial = view.trial
             verdict = self._verdicts.get(record.series)
             if not verdict or verdict.kind == "skipped" or (verdict.head, verdict.target) != (trial.head, trial.target):
-                await queue.require_open(view)
-                verdict = await _judge(queue, trial)
+                await series.require_open(view)
+                verdict = await _judge(repository, series, trial)
                 self._verdicts[record.series] = verdict
             if verdict.kind != "passed":
                 return verdict
             # Gitea also reports a conflict while it is still testing, and a push would dismiss the approvals.
-            has_conflict = forge_sees_conflict and await queue.history.may_conflict_on_forge(trial)
-            if has_conflict or await queue.history.would_undo_rewrite(trial):
-                return await _push_merged(queue, trial, verdict)
+            has_conflict = forge_sees_conflict and await series.history.may_conflict_on_forge(trial)
+            if has_conflict or await series.history.would_undo_rewrite(trial):
+                return await _push_merged(series, trial, verdict)
         except (SeriesEnded, Stale):
             return BranchVerdict("skipped")
         return verdict
 
     async def read_merged_revisions(self, record: PullRequestRecord, head: str) -> dict[str, int]:
         """Return the latest revision of each change that a pull request had when it was merged at `head`."""
-        queue = await self.open_queue(record)
-        _, changes = await queue.records.list_open(record.series)
-        await queue.refs.read()
-        if not await queue.history.has_commits(head):
-            await queue.refs.fetch_head(record.number)
-        named = await read_merged_revisions(queue.git, head) if await queue.history.has_commits(head) else {}
+        repository, series = await self.open_series(record)
+        _, changes = await series.records.list_open(record.series)
+        await series.refs.read()
+        if not await series.history.has_commits(head):
+            await series.refs.fetch_head(record.number)
+        named = await read_merged_revisions(repository.git, head) if await series.history.has_commits(head) else {}
         was_final = record.head == head  # a landing clears the recorded head
         revisions = {}
         for change in changes.values():
             revision = min(named.get(change.id, 0), change.revision)
-            is_late = not was_final and change.commits and await queue.history.came_too_late(change.commits[-1], head)
+            is_late = not was_final and change.commits and await series.history.came_too_late(change.commits[-1], head)
             # A reviewer who rewrites the branch can remove our trailers.
             revisions[change.id] = revision if is_late else max(revision, change.landed_revision)
         return revisions
 
     async def clean_up(self, record: PullRequestRecord) -> None:
         """Forget a pull request that has ended, and delete its merged branch. A closed one keeps its branch."""
-        queue = await self.open_queue(record)
+        _, series = await self.open_series(record)
         self._verdicts.pop(record.series, None)
-        await queue.refs.delete(record.head if record.state is PullRequestState.MERGED else "")
+        await series.refs.delete(record.head if record.state is PullRequestState.MERGED else "")
 
 
-async def _judge(queue: PullRequestQueue, trial: TrialMerge) -> BranchVerdict:
+async def _judge(repository: Repository, series: PullSeries, trial: TrialMerge) -> BranchVerdict:
     verdict = BranchVerdict("skipped", trial.head, trial.target)
     if not trial.commits:
         return verdict
     if trial.merged.conflicts:
         return verdict._replace(kind="conflict", conflicts=trial.merged.conflicts)
-    check = await queue.checks.decide(trial.commit, f"{queue.refs.branch} on {queue.refs.target_name}")
+    check = await series.checks.decide(trial.commit, f"{series.refs.branch} on {repository.target_name}")
     if not check.has_failed:
         return verdict._replace(kind="passed", check=check)
     try:
-        await queue.planner.require_passing_target(trial.target)
+        await require_passing_target(repository, series.checks, trial.target)
     except TargetFails:
         return verdict
-    return verdict._replace(kind="check failed", check=queue.screener.mask(check))
+    return verdict._replace(kind="check failed", check=repository.screener.mask(check))
 
 
-async def _push_merged(queue: PullRequestQueue, trial: TrialMerge, verdict: BranchVerdict) -> BranchVerdict:
-    async with queue.take_turn() as view:
+async def _push_merged(series: PullSeries, trial: TrialMerge, verdict: BranchVerdict) -> BranchVerdict:
+    async with series.take_turn() as view:
         if view.tips.target != trial.commit:
             raise Stale("a branch has moved since the check")
-        await queue.publish(view, CheckedSeries([], verdict.check, []))
-    return verdict._replace(kind="pushed", head=(await queue.refs.read()).published)
+        await series.publish(view, CheckedSeries([], verdict.check, []))
+    return verdict._replace(kind="pushed", head=(await series.refs.read()).published)

@@ -33,7 +33,7 @@ def is_cancelled(record: PullRequestRecord) -> bool:
 async def close_unwanted(tracked: TrackedPull) -> None:
     """Close a pull request whose task is cancelled, or whose work is dropped. It need not have been opened."""
     reason = "its work was dropped or cancelled in ClaudeBench"
-    issue = await find_issue(tracked.call, tracked.record.task_id)
+    issue = await find_issue(tracked.server, tracked.record.task_id)
     if issue and issue.state != "open":
         reason = f"{issue.reference} {ISSUE_ENDINGS[issue.state]}"
     if number := tracked.record.number:

@@ -50,7 +50,7 @@ async def follow_pull_request(tracked: TrackedPull) -> None:
     if is_cancelled(tracked.record):
         await close_unwanted(tracked)
         return
-    view = await tracked.queue.read()
+    view = await tracked.series.read()
     await OpenPullPass(tracked, pull, view).run()
 
 
@@ -113,7 +113,7 @@ class OpenPullPass:
         tracked = self._tracked
         task = await self._read_task(tracked.record.task_id)
         if asks_only_about_ci(task):
-            await tracked.call("task.answer", id=task["id"], epoch=task["epoch"], accept=True)
+            await tracked.server.call("task.answer", id=task["id"], epoch=task["epoch"], accept=True)
             await tracked.reload()
             tracked.report("CI passed", "the agent's question needs no answer any more")
 
@@ -123,7 +123,7 @@ class OpenPullPass:
         comments = await self._forge.list_comments(tracked.thread)
         unfinished = [change.task_id for change in self._view.records.values() if change.task_id and not change.is_done]
         tasks = [await self._read_task(task_id) for task_id in unfinished]
-        return await QuestionMirror(self._forge, tracked.call, tracked.mask).sync(tracked.thread, tasks, comments)
+        return await QuestionMirror(self._forge, tracked.server, tracked.mask).sync(tracked.thread, tasks, comments)
 
     async def _collect_ci(self, ci: CiResult) -> None:
         tracked = self._tracked
@@ -179,13 +179,15 @@ class OpenPullPass:
         trial = self._view.trial
         files = set()
         for commit in (trial.fork, trial.head or trial.target):
-            listing = await self._tracked.queue.git.run("ls-tree", "-r", "-z", "--name-only", "--full-tree", commit)
+            listing = await self._tracked.repository.git.run(
+                "ls-tree", "-r", "-z", "--name-only", "--full-tree", commit
+            )
             files.update(listing.split("\0"))
         return [comment if comment.path in files else replace(comment, path=UNKNOWN_PATH) for comment in comments]
 
     async def _is_emptied(self) -> bool:
         trial = self._view.trial
-        tree_of = self._tracked.queue.replayer.tree_of
+        tree_of = self._tracked.repository.replayer.tree_of
         return bool(trial.commits) and await tree_of(trial.head) == await tree_of(trial.fork)
 
     async def _is_unchanged(self) -> bool:
@@ -208,7 +210,7 @@ class OpenPullPass:
             self._notes.append(description.warnings)
 
     async def _read_task(self, task_id: str) -> dict[str, Any]:
-        return dict(await self._tracked.call("task.get", id=task_id))
+        return dict(await self._tracked.server.call("task.get", id=task_id))
 
     def _name_jobs(self, jobs: Sequence[CiJob]) -> str:
         names = [" ".join(self._tracked.mask(job.name).split()) for job in jobs]

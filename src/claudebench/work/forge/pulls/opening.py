@@ -81,16 +81,16 @@ async def _is_being_repaired(tracked: TrackedPull) -> bool:
     record = tracked.record
     if record.reason != REPAIRING or record.task_status == "failed":
         return False
-    task = await tracked.call("task.get", id=record.task_id)
+    task = await tracked.server.call("task.get", id=record.task_id)
     return "question" not in task and not task.get("blocked")
 
 
 async def _check_and_open(tracked: TrackedPull) -> None:
-    view = await tracked.queue.read()
-    await tracked.queue.require_open(view)
+    view = await tracked.series.read()
+    await tracked.series.require_open(view)
     trial = view.trial
     target = tracked.record.target
-    if trial.merged.tree == await tracked.queue.replayer.tree_of(trial.target) and not trial.merged.conflicts:
+    if trial.merged.tree == await tracked.repository.replayer.tree_of(trial.target) and not trial.merged.conflicts:
         drop = f"claudebench review drop {tracked.record.task_id}"
         await tracked.report_problem(f"{target} already has this change; to end its task: {drop}")
         return
@@ -120,7 +120,7 @@ async def _create(tracked: TrackedPull, view: PullBranchView) -> None:
         await tracked.report_problem(f"somebody has replaced the commits of {record.branch}; open it on the forge")
         return
     # The agent can change the branch's template, but not the target's.
-    body = description.write_body(await read_template(tracked.queue.git, view.trial.target))
+    body = description.write_body(await read_template(tracked.repository.git, view.trial.target))
     await tracked.store(reason=OPENING)
     pull = await forge.open_pull_request(branch=record.branch, target=record.target, title=description.title, body=body)
     await _record_opened(tracked, pull)

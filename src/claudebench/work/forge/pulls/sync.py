@@ -63,7 +63,7 @@ class PullRequestSync:
         self._branches = branches
         self._report = report
         self._open_max = open_max
-        self._records = PullRequestRecords(client.call)
+        self._records = PullRequestRecords(client)
         self._tracked: dict[str, TrackedPull] = {}  # by series
         self._unique_numbers: set[int] = set()  # of the pull requests that are known to have no duplicate
         self._check_turn = asyncio.Lock()
@@ -118,13 +118,15 @@ class PullRequestSync:
     async def _track(self, record: PullRequestRecord) -> TrackedPull:
         tracked = self._tracked.get(record.series)
         if not tracked or tracked.record.target != record.target:
+            repository, series = await self._branches.open_series(record)
             tracked = TrackedPull(
                 record=record,
-                issue=await find_issue(self._client.call, record.task_id),
-                call=self._client.call,
+                issue=await find_issue(self._client, record.task_id),
+                server=self._client,
                 forge=self._forge,
                 branches=self._branches,
-                queue=await self._branches.open_queue(record),
+                repository=repository,
+                series=series,
                 recheck=BranchRecheck(self._branches, self._check_turn, self.on_ready),
                 on_event=self._report,
             )

@@ -21,14 +21,15 @@ from claudebench.work.model import list_names
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.issue import IssueRecord
     from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord
     from claudebench.work.forge.api.model import Forge
     from claudebench.work.forge.pulls.branches import BranchVerdict, PullRequestBranches
     from claudebench.work.forge.pulls.description import PullRequestDescription
     from claudebench.work.forge.pulls.rechecks import BranchRecheck
-    from claudebench.work.merge_queue.pull_branch.series import PullBranchView, PullRequestQueue
-    from claudebench.work.merge_queue.records import ServerCall
+    from claudebench.work.merge_queue.pull_branch.series import PullBranchView, PullSeries
+    from claudebench.work.merge_queue.repository import Repository
 
 
 class RoundCause(NamedTuple):
@@ -44,16 +45,17 @@ class TrackedPull:
     """A pull request that is open, or not opened yet.
 
     Args:
-        queue: reads the branch, and masks secrets.
+        repository: the clone, with this pull request's target.
         last_problem: what was last reported, so that each pass does not repeat it.
     """
 
     record: PullRequestRecord
     issue: IssueRecord | None
-    call: ServerCall
+    server: AsyncCommands
     forge: Forge
     branches: PullRequestBranches
-    queue: PullRequestQueue
+    repository: Repository
+    series: PullSeries
     recheck: BranchRecheck
     on_event: Callable[[str, str, str], None]
     last_problem: str = ""
@@ -61,7 +63,7 @@ class TrackedPull:
     @property
     def records(self) -> PullRequestRecords:
         """The client of the server's records."""
-        return PullRequestRecords(self.call)
+        return PullRequestRecords(self.server)
 
     @property
     def thread(self) -> ForgeThread:
@@ -75,7 +77,7 @@ class TrackedPull:
 
     def mask(self, text: str) -> str:
         """Return a text with `***` in place of each secret."""
-        return self.queue.screener.mask(text)
+        return self.repository.screener.mask(text)
 
     def report(self, event: str, text: str = "") -> None:
         """Show a line on the user's screen."""
@@ -103,7 +105,7 @@ class TrackedPull:
         """Return the branch's description, or None if a reviewer has replaced all our commits."""
         changes = {}
         for change in view.group_submitted([commit for commit in view.trial.commits if not commit.is_merge]):
-            details = await self.queue.records.read_details(change.id) or CodeChange()
+            details = await self.series.records.read_details(change.id) or CodeChange()
             # A follow-up's message also describes the whole change.
             changes[change.record.task_id] = DescribedChange(self.mask(change.commits[-1].message), details)
         if not changes:
@@ -111,7 +113,7 @@ class TrackedPull:
         first_task, first_change = next(iter(changes.items()))
         title = first_change.subject
         if len(changes) > 1 and first_task != self.record.task_id:  # no part's subject describes the whole task
-            task = await self.call("task.get", id=self.record.task_id)
+            task = await self.server.call("task.get", id=self.record.task_id)
             title = self.mask(task["text"]).partition("\n")[0]
         return describe_changes(title, list(changes.values()), self.issue.reference if self.issue else "")
 
@@ -127,14 +129,14 @@ class TrackedPull:
 
     async def send_back(self, causes: Sequence[RoundCause]) -> None:
         """Deliver feedback to the task as one round, and report it."""
-        feedback = self.queue.screener.mask(combine_feedback([cause.feedback for cause in causes]))
+        feedback = self.repository.screener.mask(combine_feedback([cause.feedback for cause in causes]))
         agent = await self._read_agent()
         result = await self.records.deliver(self.record.series, feedback)
         if result in {"delivered", "asked"}:
             action = f"back with {agent}"
             if result == "asked":
                 action = f"needs you after {AUTOMATIC_ROUNDS_MAX} rounds"
-            elif "question" in await self.call("task.get", id=self.record.task_id):
+            elif "question" in await self.server.call("task.get", id=self.record.task_id):
                 action = f"added to {self.record.task_id}, which still needs you"
             for cause in causes:
                 self.report(cause.event, f"{action}: {cause.detail}" if cause.detail else action)
@@ -145,7 +147,7 @@ class TrackedPull:
         self.record = await self.records.find(self.record.series) or self.record
 
     async def _read_agent(self) -> str:
-        page = await self.call("change.list", ids=[self.record.task_id], details=True)
+        page = await self.server.call("change.list", ids=[self.record.task_id], details=True)
         for change in msgspec.convert(page["changes"], list[ChangeRecord]):
             if change.details and change.details.agent and not change.details.agent.startswith("the user"):
                 return change.details.agent

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -13,8 +13,9 @@ from claudebench.client.records.pull_request import FEEDBACK_BYTES_MAX, FEEDBACK
 from claudebench.work.model import fit
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.change import LineComment
     from claudebench.client.records.pull_request import FeedbackResult, PullRequestFeedback
 
@@ -28,17 +29,15 @@ PLACE_BYTES_MAX = 4_000  # of a comment's path, and also of its code
 class PullRequestRecords:
     """The client of the `pull_request` commands. `assign`, `record` and `deliver` need the user's personal token."""
 
-    call: Callable[..., Awaitable[Any]]
+    server: AsyncCommands
 
     async def assign(self, task_id: str, epoch: int, repository: str, target: str) -> PullRequestRecord | None:
         """Return the active record for a held task, and create it if there is none.
 
         Return None if the task stays in its change's series: its work has landed elsewhere, or is merged already.
         """
-        reply = await self.call(
-            "pull_request.assign", taskId=task_id, epoch=epoch, repository=repository, target=target
-        )
-        return msgspec.convert(reply["pullRequest"], PullRequestRecord) if reply["pullRequest"] else None
+        assignment = await self.server.pull_request.assign(task_id, epoch, repository, target)
+        return assignment.pull_request
 
     async def find(self, task_or_series: str) -> PullRequestRecord | None:
         """Return a series' record, or the latest record of a task or part. It can be merged or closed."""
@@ -66,35 +65,34 @@ class PullRequestRecords:
         Raises:
             Stale: another process has stored something else since this record was read.
         """
-        reply = await self.call(
-            "pull_request.record",
-            series=seen.series,
-            version=seen.version,
-            state=seen.state.value,
+        return await self.server.pull_request.record(
+            seen.series,
+            seen.version,
+            seen.state,
             reason=fit(seen.reason, FEEDBACK_BYTES_MAX),
             number=seen.number,
             url=seen.url,
             head=seen.head,
             ci=seen.ci,
-            isApproved=seen.is_approved,
-            mergedInto=merged_into,
-            mergedRevisions=merged_revisions,
+            is_approved=seen.is_approved,
+            merged_into=merged_into,
+            merged_revisions=merged_revisions,
         )
-        return msgspec.convert(reply, PullRequestRecord)
 
     async def deliver(self, series: str, feedback: PullRequestFeedback) -> FeedbackResult:
         """Send feedback of any size to a pull request's top-level task. Record its head first."""
-        reply = await self.call("pull_request.deliver", series=series, feedback=msgspec.to_builtins(_shorten(feedback)))
-        result: FeedbackResult = reply["result"]
-        return result
+        delivery = await self.server.pull_request.deliver(series, _shorten(feedback))
+        return delivery.result
 
-    async def _read_pages(self, **filters: Any) -> list[PullRequestRecord]:
+    async def _read_pages(
+        self, *, ids: Sequence[str] | None = None, repository: str | None = None, writable: bool = False
+    ) -> list[PullRequestRecord]:
         records = []
         cursor = None
         while True:
-            page = await self.call("pull_request.list", cursor=cursor, **filters)
-            records += msgspec.convert(page["pullRequests"], list[PullRequestRecord])
-            cursor = page.get("nextCursor")
+            page = await self.server.pull_request.list(ids=ids, repository=repository, writable=writable, cursor=cursor)
+            records += page.pull_requests
+            cursor = page.next_cursor
             if not cursor:
                 return records
 

@@ -7,7 +7,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from claudebench.client.records.pull_request import branch_of
-from claudebench.work.merge_queue.refs import FETCH, LandingRefs, MergeQueuePaused, PushRefused, SeriesBlocked, Tips
+from claudebench.work.merge_queue.refs import (
+    FETCH,
+    BranchRuleRefused,
+    LandingRefs,
+    MergeQueuePaused,
+    SeriesBlocked,
+    Tips,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,7 +35,7 @@ class PullBranchRefs(LandingRefs):
         super().__init__(git, common_dir, project, announce, branch_of(series))
         name = series.rpartition("/")[2]
         self.series = series
-        self.turn_folder = self.state_dir / TURNS_FOLDER / name / "queue"
+        self.turn_folder = self._state_dir / TURNS_FOLDER / name / "queue"
         self.turn_lock = f"landing-{name}"
 
     async def read(self, *, strict: bool = True) -> Tips:
@@ -44,12 +51,8 @@ class PullBranchRefs(LandingRefs):
         """Move the branch as `LandingRefs.swap` does. Raise `SeriesBlocked` if a rule of the host forbids that."""
         try:
             await super().swap(old, new)
-        except PushRefused:
-            raise
-        except MergeQueuePaused as error:
-            if "[remote rejected]" in error.reason:
-                raise SeriesBlocked(f"{error.reason} Then answer to try again.") from None
-            raise
+        except BranchRuleRefused as error:
+            raise SeriesBlocked(f"{error.reason} Then answer to try again.") from None
 
     async def fetch_head(self, number: int) -> None:
         """Fetch a pull request's commits, if the host has them. They outlive its branch."""

@@ -1,6 +1,6 @@
-"""The merge queue of one pull request. All its differences from the landing branch's queue are here.
+"""The series of one pull request, a sibling of the landing branch.
 
-For `BatchLander`, the series is always empty, and its target is the trial merge of `branch_history.py`. So nothing is
+For `BatchLander`, the series is always empty, and its target is the trial merge of `history.py`. So nothing is
 evicted or found to be merged: the forge decides what is merged, and the branch moves only for a new revision.
 """
 
@@ -17,25 +17,24 @@ from claudebench.client.records.pull_request import PullRequestRecord, branch_of
 from claudebench.errors import Stale
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.merged import find_merged
+from claudebench.work.merge_queue.plan import require_passing_target
 from claudebench.work.merge_queue.pull_branch.history import BranchHistory, TrialMerge
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
-from claudebench.work.merge_queue.queue import MergeQueue, RevisionsRefused
 from claudebench.work.merge_queue.refs import SeriesBlocked, SeriesEnded
-from claudebench.work.merge_queue.view import SeriesChange, SeriesView
+from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
+from claudebench.work.merge_queue.view import SeriesChange, SeriesView, WorkBase
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.change import ChangeOutcome, ChangeRecord
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
-    from claudebench.work.merge_queue.queue import NewRevision, QueueReporter
-    from claudebench.work.merge_queue.records import ServerCall
-    from claudebench.work.worktrees.worktrees import Worktree, Worktrees
-
-TRIALS_MAX = 100  # the latest ones, on which the worktrees of running tasks can be based
+    from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.worktrees.worktrees import Worktree
 
 
 @dataclass(slots=True, kw_only=True)
@@ -50,6 +49,11 @@ class PullBranchView(SeriesView):
         """Whether workers have written every commit. Only the ids prove that, because an amend keeps the trailer."""
         recorded = {commit for record in self.records.values() for commit in record.commits}
         return all(commit.id in recorded and not commit.is_merge for commit in self.trial.commits)
+
+    @property
+    def base(self) -> WorkBase:
+        """The trial merge. Reviewers and the target can have broken the branch's commits."""
+        return WorkBase(self.trial.commit, self.trial.merged.conflicts, is_checked=not self.trial.commits)
 
     def find_rewritable(self, change_id: str) -> SeriesCommit | None:
         """Return a change's first commit on the branch, unless somebody else has pushed to it."""
@@ -66,52 +70,47 @@ class PullBranchView(SeriesView):
         return list(self.group(submitted).values())
 
 
-class PullRequestQueue(MergeQueue):
+class PullSeries(Series):
     """The series of one pull request. `is_open` queries the forge, and returns None if that is not possible."""
 
     refs: PullBranchRefs
-    holds_ci_files = True
 
     def __init__(
         self,
-        worktrees: Worktrees,
+        repository: Repository,
         client: AsyncClient,
-        reporter: QueueReporter,
-        call: ServerCall,
+        announce: Callable[[str, str], None],
+        server: AsyncCommands,
         *,
-        series: str,
+        name: str,
         is_open: Callable[[PullRequestRecord], Awaitable[bool | None]],
     ) -> None:
-        self._series = series
-        super().__init__(worktrees, client, reporter, call)
-        self.history = BranchHistory(self.git, self.replayer, self.refs.branch, self.project.target)
-        self._pull_requests = PullRequestRecords(call)
+        refs = PullBranchRefs(repository.git, repository.checkout.common_dir, repository.project, announce, name)
+        super().__init__(repository, refs, client, server, holds_ci_files=True)
+        self.history = BranchHistory(repository.git, repository.replayer, refs.branch, repository.project.target)
+        self._pull_requests = PullRequestRecords(server)
         self._is_open = is_open
-        self._trials: dict[tuple[str, str], TrialMerge] = {}  # by head and target, in order of use
+        self._trial: TrialMerge | None = None  # the latest one; merging again would give its commit another id
 
-    def _create_refs(self, reporter: QueueReporter) -> PullBranchRefs:
-        return PullBranchRefs(self.git, self.checkout.common_dir, self.project, reporter.announce, self._series)
-
-    async def read(self, *, strict: bool = True, target: str = "") -> PullBranchView:
+    async def read(self, *, strict: bool = True) -> PullBranchView:
         """Return the series without waiting for the turn."""
         async with self._publishing:
             # A landing is recorded after its push. So in this order, a missing branch has been deleted.
             pull_request = await self._read_pull_request()
-            series, records = await self.records.list_open(self._series)
+            series, records = await self.records.list_open(self.name)
             tips = await self.refs.read(strict=strict)
-            key = (tips.published, target or tips.target)
-            trial = self._trials.pop(key, None) or await self.history.try_merge(*key, series.bases)
-            self._trials[key] = trial
-            if len(self._trials) > TRIALS_MAX:
-                del self._trials[next(iter(self._trials))]
-        if not self.screener.is_loaded:
-            await self.screener.load_values()
-        self.checks.published_digest = series.passed
+            trial = self._trial
+            if not trial or (trial.head, trial.target) != (tips.published, tips.target):
+                trial = await self.history.try_merge(tips.published, tips.target, series.bases)
+                self._trial = trial
+        if not self._repository.screener.is_loaded:
+            await self._repository.screener.load_values()
+        self.checks.trust(series.passed)
         tips = tips._replace(landed=trial.commit, target=trial.commit)
         return PullBranchView(tips=tips, series=series, records=records, pull_request=pull_request, trial=trial)
 
     async def _read_pull_request(self) -> PullRequestRecord:
-        pull_request = await self._pull_requests.find(self._series)
+        pull_request = await self._pull_requests.find(self.name)
         if not pull_request or not pull_request.is_active:
             raise SeriesEnded("its pull request is merged or closed")
         return pull_request
@@ -122,8 +121,9 @@ class PullRequestQueue(MergeQueue):
         trial = view.trial
         if not pull_request.number:
             if not trial.head and any(record.is_in_series for record in view.records.values()):
+                remote = self._repository.project.remote
                 raise SeriesBlocked(
-                    f"{self.refs.branch} was deleted on {self.project.remote}. Restore it there and answer, "
+                    f"{self.refs.branch} was deleted on {remote}. Restore it there and answer, "
                     f"or give up its work: claudebench review drop {pull_request.task_id}"
                 )
             return
@@ -137,19 +137,19 @@ class PullRequestQueue(MergeQueue):
 
     async def _looks_merged(self, trial: TrialMerge) -> bool:
         if not trial.merged.conflicts:
-            return trial.merged.tree == await self.replayer.tree_of(trial.target)
+            return trial.merged.tree == await self._repository.replayer.tree_of(trial.target)
         commits = [commit for commit in trial.commits if commit.has_one_parent]
-        return (await find_merged(self.git, commits, trial.target)).has_copies(commits)
+        return (await find_merged(self._repository.git, commits, trial.target)).has_copies(commits)
 
-    async def tip(self) -> str:
+    async def read_base(self) -> WorkBase:
         """Return the trial merge. It can have conflicts and fail the check, which the next revision must repair."""
         view = await self.read()
         if _list_unrecorded(view):
             await self._record_missed_landings()
         await self.require_open(view)
-        if not view.trial.head and not self.is_repairing_target:
-            await self.planner.require_passing_target(view.trial.target, trusts_earlier_pass=True)
-        return view.trial.commit
+        if not view.trial.head and not self._repository.checker.is_repairing_target:
+            await require_passing_target(self._repository, self.checks, view.trial.target, trusts_earlier_pass=True)
+        return view.base
 
     async def _record_missed_landings(self) -> None:
         """Wait for the turn, and record the landings that the server has missed."""
@@ -158,15 +158,7 @@ class PullRequestQueue(MergeQueue):
                 async with self.take_turn():
                     return
 
-    def has_unchecked_work(self, tip: str) -> bool:
-        """Return whether a tip has the branch's commits, which reviewers and the target can have broken."""
-        return any(trial.commits for trial in self._trials.values() if trial.commit == tip)
-
-    def list_conflicts(self, tip: str) -> list[str]:
-        """Return the files in which the branch conflicts with the target at a tip."""
-        return next((trial.merged.conflicts for trial in self._trials.values() if trial.commit == tip), [])
-
-    async def choose_hook_base(self, base: str) -> str:
+    async def find_hook_base(self, base: str) -> str:
         """Return the target instead of a trial merge, which can have markers in the hooks' own configuration."""
         return await self.history.find_target_in(base) or base
 
@@ -177,7 +169,7 @@ class PullRequestQueue(MergeQueue):
     async def recheck_base(self, view: SeriesView, task_id: str) -> bool:  # noqa: ARG002
         """Return True unless the target alone fails. A revision must also repair the rest of its branch."""
         assert isinstance(view, PullBranchView)
-        await self.planner.require_passing_target(view.trial.target)
+        await require_passing_target(self._repository, self.checks, view.trial.target)
         return True
 
     async def read_removed(self, change: ChangeRecord) -> list[SeriesCommit]:
@@ -193,12 +185,12 @@ class PullRequestQueue(MergeQueue):
             if await self.history.has_commits(*ids):
                 # A folded commit would keep whatever its correction has deleted.
                 return [await self.history.extract_correction(*ids, self.refs.target_ref)]
-        commits = await read_commits(self.git, change.commits)
+        commits = await read_commits(self._repository.git, change.commits)
         return [commit for commit in commits if commit.revision > change.merged_revision]
 
     async def delete_restored(self, change: ChangeRecord, worktree: Worktree) -> None:
         """Delete the previous pull request's branch, once its late work has landed here."""
-        pull_request = await self._pull_requests.find(self._series)
+        pull_request = await self._pull_requests.find(self.name)
         if not pull_request or not pull_request.previous:
             await super().delete_restored(change, worktree)
         elif change.commits and worktree.files.record.restored:
@@ -209,26 +201,26 @@ class PullRequestQueue(MergeQueue):
         view = await self.read()
         if not _list_unrecorded(view):
             return view
-        is_as_pushed = await self.checks.digest(view.trial.head) == view.series.passed
+        is_as_pushed = await self._repository.checker.digest(view.trial.head) == view.series.passed
         check = await self.checks.find_pass(view.trial.head) or CheckResult("unchecked")
         for change in _list_unrecorded(view):
-            outcome = await self.describe_landing(_for_review(change, view.trial.fork), check, agent="")
+            outcome = await self._repository.describe_landing(_for_review(change, view.trial.fork), check, agent="")
             own_ids = {commit.id for commit in change.commits if commit.revision == change.revision and is_as_pushed}
             await self.records.record([_with_own_commits(outcome, change, own_ids)])
         return await self.read()
 
-    async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
-        """Push the tree that has passed, as `MergeQueue.publish` does. `series` has only the new revisions."""
+    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
+        """Push the tree that has passed, as `Series.publish` describes. `checked` has only the new revisions."""
         assert isinstance(view, PullBranchView)
-        self.on_pass(series.check)
+        self._repository.checker.on_pass(checked.check)
         trial = view.trial
-        new_by_id = {revision.claim["id"]: revision for revision in new}
+        new_by_id = {revision.claim.id: revision for revision in new}
         follow_ups = {change_id: revision.follow_up_message for change_id, revision in new_by_id.items()}
         if view.has_only_own_commits:
-            written = await self.history.rebase(trial, series.commits, follow_ups)
+            written = await self.history.rebase(trial, checked.commits, follow_ups)
             commits = written
         else:
-            written = await self.history.append(trial, series.commits, follow_ups)
+            written = await self.history.append(trial, checked.commits, follow_ups)
             commits = [*trial.commits, *written]
 
         latest = await self.read()  # the check took time, and more revisions may have been queued during the turn
@@ -236,14 +228,14 @@ class PullRequestQueue(MergeQueue):
         for change in latest.group_submitted(commits):
             outcome = change.outcome(ChangeState.LANDED)
             if revision := new_by_id.get(change.id):
-                outcome = await self._describe_new(_for_review(change, trial.target), series.check, revision)
+                outcome = await self._describe_new(_for_review(change, trial.target), checked.check, revision)
             landings.append(_with_own_commits(outcome, change, {commit.id for commit in written}))
         await self.require_open(latest)
 
         top = commits[-1].id
         async with self._publishing:
             # This comes before the push, so that the next worker recognises the commits as ours after a kill.
-            await self.records.record([], passed=await self.checks.digest(top))
+            await self.records.record([], passed=await self._repository.checker.digest(top))
             if refused := await self.records.confirm([revision.claim for revision in new], base=trial.target):
                 raise RevisionsRefused(refused)
             await self.refs.swap(trial.head, top)

@@ -19,10 +19,11 @@ from claudebench.client.records.pull_request import PULL_SERIES_PREFIX
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.checks import CheckedCommit
+from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
-from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import list_names
 from claudebench.work.runner.project.agent_help import AgentHelp
 from claudebench.work.runner.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
@@ -147,8 +148,9 @@ class ProjectChooser:
             self._project = replace(self._project, remote=options.remote)
         if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
             self._project = replace(self._project, sandbox=options.is_sandboxed)
-        self._queue = MergeQueue(Worktrees(checkout, self._project), client, reporter)  # only for reading
-        self._diagnosis = SandboxDiagnosis(self._queue, dialogue)
+        self._repository = open_repository(Worktrees(checkout, self._project))
+        self._landing = LandingSeries(self._repository, client, reporter.announce)  # only for reading
+        self._diagnosis = SandboxDiagnosis(self._repository, dialogue)
 
     async def choose(self) -> ProjectChoice:
         """Return the settings for this run, and close the client.
@@ -169,7 +171,7 @@ class ProjectChooser:
         commands = self._from_options(team) or self._from_team(team) or self._from_saved()
         directory = commands.directory if commands else self._directory
         self._project = replace(self._project, directory=directory)
-        with hold_project_folder(self._queue.refs.state_dir, directory):
+        with hold_project_folder(self._repository.state_dir, directory):
             await self._leave_saved_folder()
             if not commands:
                 return await self._search()
@@ -218,7 +220,7 @@ class ProjectChooser:
             if was_answered and self._from_saved():
                 self._dialogue.show(f"Your own commands are used instead of {PROJECT_FILE}. {CHOOSE_AGAIN}")
                 return None
-        heading = f"{PROJECT_FILE} on {self._queue.refs.target_name} has commands that need your confirmation"
+        heading = f"{PROJECT_FILE} on {self._repository.target_name} has commands that need your confirmation"
         if not self._dialogue.is_interactive:
             raise SettingsError(f"{heading}. Read them, and to confirm them, type: claudebench work {team.options}")
         return commands if confirm_commands(self._dialogue, heading, commands, self._project) else None
@@ -235,7 +237,7 @@ class ProjectChooser:
         await self._client.task.list(limit=1)  # report a missing server before minutes of trials
         target = await self._read_target()
         if self._directory and not await self._checkout.git.resolve(f"{target}:{self._directory}"):
-            raise SettingsError(f"{self._directory}/ is not on {self._queue.refs.target_name}. Commit it first")
+            raise SettingsError(f"{self._directory}/ is not on {self._repository.target_name}. Commit it first")
         search = self._create_search(target)
         may_repair = self._options.may_repair and self._options.check != ASK
         trial = await search.run(self._options.setup, may_repair=may_repair)
@@ -260,7 +262,7 @@ class ProjectChooser:
             return
         old = _name_folder(saved.directory)
         new = _name_folder(self._project.directory)
-        view = await self._queue.read(strict=False)
+        view = await self._landing.read(strict=False)
         landed = [change.name for change in view.changes.values()]
         if names := landed + await self._list_pull_request_tasks():
             raise SettingsError(
@@ -272,15 +274,15 @@ class ProjectChooser:
 
     async def _list_pull_request_tasks(self) -> list[str]:
         """Return the tasks of the active pull requests on which this clone has worked."""
-        folders = sorted((self._queue.refs.state_dir / TURNS_FOLDER).glob("t-*"))
+        folders = sorted((self._repository.state_dir / TURNS_FOLDER).glob("t-*"))
         series = [PULL_SERIES_PREFIX + folder.name for folder in folders]
-        records = await PullRequestRecords(self._client.call).find_many(series)
+        records = await PullRequestRecords(self._client).find_many(series)
         return [record.task_id for record in records if record.is_active]
 
     async def _read_target(self) -> str:
         if self._options.target:
             return self._options.target.commit
-        tips = await self._queue.refs.read(strict=False)
+        tips = await self._landing.refs.read(strict=False)
         return tips.target
 
     def _with_setup_option(self, commands: ProjectCommands) -> ProjectCommands:

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from claudebench.errors import SettingsError
-from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import quote_output
 from claudebench.work.runner.project.commands import ProjectCommands
 from claudebench.work.worktrees.sandbox_advice import find_clues, write_advice
@@ -22,7 +22,7 @@ from claudebench.work.worktrees.worktrees import Worktrees
 if TYPE_CHECKING:
     from claudebench.base.machine.project import Project
     from claudebench.client.records.change import CheckResult
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.runner.project.dialogue import ProjectDialogue
 
 HOW_TO_COMPARE = "To compare, run it in your own checkout."
@@ -30,13 +30,13 @@ NO_CLUE = f"The output names nothing that the sandbox withholds. {HOW_TO_COMPARE
 
 
 class SandboxDiagnosis:
-    """Examines the failures during one start of `claudebench work`. `queue` is only read."""
+    """Examines the failures during one start of `claudebench work`."""
 
-    def __init__(self, queue: MergeQueue, dialogue: ProjectDialogue) -> None:
-        self._checkout = queue.checkout
-        self._queue = queue
+    def __init__(self, repository: Repository, dialogue: ProjectDialogue) -> None:
+        self._checkout = repository.checkout
+        self._repository = repository
         self._dialogue = dialogue
-        self._passes = LocalNotes(queue.refs.state_dir / "sandbox-passes", bool)  # by the digest of the commands
+        self._passes = LocalNotes(repository.state_dir / "sandbox-passes", bool)  # by the digest of the commands
         self.suspects_sandbox = False  # whether it may have caused the failure that was examined last
         self.has_clue = False  # whether, in addition, that failure names something that the sandbox withholds
 
@@ -86,7 +86,7 @@ class SandboxDiagnosis:
     async def _run_outside(self, project: Project, target: str, *, only_setup: bool) -> CheckResult | None:
         """Run the commands without the sandbox. Return None if that is not allowed."""
         project = replace(project, sandbox=False)
-        name = f"{self._queue.refs.target_name} ({target[:12]})"
+        name = f"{self._repository.target_name} ({target[:12]})"
         question = f"To compare, run it once on {name} outside the sandbox, with all your files and rights?"
         if await self._is_mere_repeat(project, target):
             self._dialogue.show(f"It has passed on {name} without the sandbox, so that run is repeated.")
@@ -95,8 +95,8 @@ class SandboxDiagnosis:
         if only_setup and project.check:
             project = replace(project, check="true")
         worktrees = Worktrees(self._checkout, project)
-        await self._queue.screener.load_values()
-        read_step = partial(worktrees.check_progress.describe, self._queue.screener.mask)
+        await self._repository.screener.load_values()
+        read_step = partial(worktrees.check_progress.describe, self._repository.screener.mask)
         with self._dialogue.progress("comparing outside the sandbox", read_step):
             return await worktrees.run_trial(target)
 
@@ -104,6 +104,6 @@ class SandboxDiagnosis:
         """Return whether a run would execute only what has passed on this machine with the same settings."""
         if project.sandbox_write or not project.check:  # an agent may have left code in a writable folder
             return False
-        worktrees = Worktrees(self._checkout, project)
-        checker = TreeChecker(worktrees, self._queue.replayer, self._queue.refs.state_dir, on_check=lambda _: None)
-        return await checker.find_pass(target) is not None
+        checker = open_repository(Worktrees(self._checkout, project)).checker
+        result = await checker.find_result(target)
+        return bool(result and not result.has_failed)

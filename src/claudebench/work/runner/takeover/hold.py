@@ -14,17 +14,15 @@ from typing import TYPE_CHECKING, Any
 from claudebench.agents.protocol.instructions import last_number
 from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.client.records.change import ChangeRecord, change_id_of
-from claudebench.client.typed_calls import prepare
+from claudebench.client.typed_calls import as_async, prepare
 from claudebench.errors import Conflict, NotFound
 from claudebench.work.commit_message import default_message, without_task_trailer
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.git.commit_log import read_log
-from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import LANDED, RoundPhase, WorkerMetadata, is_taken_over, read_metadata
 from claudebench.work.runner.attempt import describe_request
 from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
-from claudebench.work.runner.queues import SeriesQueues
 from claudebench.work.worktrees.worktrees import SAVE_MESSAGE, UPDATE_MESSAGE
 
 if TYPE_CHECKING:
@@ -33,7 +31,10 @@ if TYPE_CHECKING:
     from claudebench.client.client import Client
     from claudebench.client.generated.types import Task
     from claudebench.client.records.change import CodeChange
-    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.merge_queue.series import Series
+    from claudebench.work.merge_queue.view import WorkBase
+    from claudebench.work.runner.queues import SeriesQueues
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
 
 COMMITS_MAX = 50  # of the user, whose messages are combined
@@ -43,9 +44,10 @@ HANDED_BACK = "I took this task over, and may have edited its files. Keep my edi
 class TaskTakeover:
     """A task that is held for the user, with its locked worktree."""
 
-    def __init__(self, client: Client, queue: MergeQueue, task: Task, worktree: Worktree) -> None:
+    def __init__(self, client: Client, repository: Repository, series: Series, task: Task, worktree: Worktree) -> None:
         self._client = client
-        self._queue = queue
+        self._repository = repository
+        self._series = series
         self.task = task
         self.worktree = worktree
         self.change = ChangeRecord(id=change_id_of(task.id, task.created_at))
@@ -71,14 +73,14 @@ class TaskTakeover:
         self.worktree.state.takeover_start = self.worktree.head
         self.worktree.save_state()
 
-    async def prepare(self) -> None:
+    async def prepare(self, base: WorkBase) -> None:
         """Bring the worktree up to date with its change, which may have landed, or been evicted or dropped."""
         worktree = self.worktree
         state = worktree.state
         self._renew()
         location = WorkerMetadata(worktree=worktree.location)
         self._client.task.update(self.task.id, epoch=self.task.epoch, metadata=location.to_json())
-        inherit_conversation(self._queue, worktree, self.change)
+        inherit_conversation(self._repository, worktree, self.change)
         state.takeover_start = state.takeover_start or worktree.head_when_opened or worktree.head
         state.is_from_user = False
         state.is_reworded = False
@@ -87,15 +89,16 @@ class TaskTakeover:
 
         old_base = worktree.base
         await exclude_old_work(worktree, self.change)
-        evicted = await read_evicted(self._queue, worktree, self.change)
+        evicted = await read_evicted(self._series, worktree, self.change)
         if evicted or worktree.base != old_base:
-            await worktree.update(await _read_tip(self._queue), restore=[commit.id for commit in evicted])
-        if conflicts := self._queue.list_conflicts(worktree.base):
-            worktree.adopt_conflicts(conflicts)
+            base = await _read_base(self._series)
+            await worktree.update(base.commit, restore=[commit.id for commit in evicted])
+        if base.conflicts and worktree.base == base.commit:
+            worktree.adopt_conflicts(base.conflicts)
 
     async def describe_commits(self) -> CodeChange:
         """Describe the work that is committed in the worktree and has not landed."""
-        return await describe_change(self._queue.git, self._queue.project, [(self.worktree.base, self.worktree.head)])
+        return await self._repository.describe_ranges([(self.worktree.base, self.worktree.head)])
 
     async def save_work(self) -> CodeChange:
         """Commit the worktree's files, adopt the messages of the user's own commits, and describe the change."""
@@ -103,7 +106,7 @@ class TaskTakeover:
         if messages := await self._read_user_messages():
             self.worktree.state.message = "\n\n".join(messages)
             self.worktree.save_state()
-        return await describe_change(self._queue.git, self._queue.project, [snapshot])
+        return await self._repository.describe_ranges([snapshot])
 
     def mark_submitted(self) -> None:
         """Record that the worktree's next attempt goes to the merge queue without an agent."""
@@ -130,10 +133,10 @@ class TaskTakeover:
     async def _read_user_messages(self) -> list[str]:
         """Return the messages of the commits that the user has made during the takeover, oldest first."""
         worktree = self.worktree
-        others = (worktree.state.takeover_start, worktree.base, LANDED, f"refs/heads/{self._queue.project.target}")
+        others = (worktree.state.takeover_start, worktree.base, LANDED, f"refs/heads/{self._repository.project.target}")
         revisions = [worktree.head, *(f"^{other}" for other in others)]
         options = ("--ignore-missing", "--no-merges", "--reverse", f"--max-count={COMMITS_MAX}")
-        commits = await read_log(self._queue.git, revisions, *options)
+        commits = await read_log(self._repository.git, revisions, *options)
         # `git commit --amend` keeps a snapshot's author, so only the message shows that a commit is the user's.
         own_messages = {SAVE_MESSAGE, UPDATE_MESSAGE}
         return [without_task_trailer(commit.message) for commit in commits if commit.message not in own_messages]
@@ -141,7 +144,13 @@ class TaskTakeover:
 
 @asynccontextmanager
 async def take_over(
-    client: Client, queue: MergeQueue, worktrees: Worktrees, task_id: str, show_step: Callable[[str], None]
+    client: Client,
+    repository: Repository,
+    queues: SeriesQueues,
+    worktrees: Worktrees,
+    task_id: str,
+    *,
+    show_step: Callable[[str], None],
 ) -> AsyncIterator[TaskTakeover]:
     """Hold a task, wait until its agent has stopped, and yield it. The hold and the worktree outlast the block.
 
@@ -150,22 +159,24 @@ async def take_over(
     """
     task = client.task.get(task_id)
     _require_local_worktree(task, worktrees)
-    await withhold_tokens_for(queue.call, task.id)  # before the setup, which can run the agent's code
+    await withhold_tokens_for(as_async(client), task.id)  # before the setup, which can run the agent's code
     change_id = change_id_of(task.id, task.created_at)
-    with (queue.refs.state_dir / f"takeover-{change_id}.lock").open("a") as session_lock:
+    with (repository.state_dir / f"takeover-{change_id}.lock").open("a") as session_lock:
         if not try_to_lock(session_lock):
             raise Conflict(f"{task_id} is already open in a shell or an agent; exit that, and choose there")
         client.change.take_over(task_id, epoch=task.epoch)
-        queues = SeriesQueues(worktrees, queue)
-        queue = await queues.open_queue(await queues.find_pull_request(task))
-        tip = await _read_tip(queue)
+        repository, series = await queues.open_series(await queues.find_pull_request(task))
+        base = await _read_base(series)
         show_step("waiting for the agent to stop" if task.status == "in_progress" else "preparing the worktree")
-        is_unchecked = queue.has_unchecked_work(tip)
         async with worktrees.check_out(
-            task, tip, is_for_user=True, is_base_unchecked=is_unchecked, series_refs=queue.refs.branch_refs
+            task,
+            base.commit,
+            is_for_user=True,
+            is_base_unchecked=not base.is_checked,
+            series_refs=series.refs.branch_refs,
         ) as worktree:
-            takeover = TaskTakeover(client, queue, task, worktree)
-            await takeover.prepare()
+            takeover = TaskTakeover(client, repository, series, task, worktree)
+            await takeover.prepare(base)
             yield takeover
 
 
@@ -208,10 +219,9 @@ def _require_local_worktree(task: Task, worktrees: Worktrees) -> None:
         raise Conflict(f"the worktree of {task.id} belongs to another clone; take the task over in {path}")
 
 
-async def _read_tip(queue: MergeQueue) -> str:
+async def _read_base(series: Series) -> WorkBase:
     """Return the commit from which new work starts, even if the check fails there."""
     try:
-        return await queue.tip()
+        return await series.read_base()
     except MergeQueuePaused:
-        tips = (await queue.read(strict=False)).tips
-        return tips.landed or tips.target
+        return (await series.read(strict=False)).base

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.client.typed_calls import prepare
 from claudebench.client.worker.stop_signals import stopped_by_signals
 from claudebench.client.worker.task_loop import TaskLoop
-from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import SUBMITTER_PREFIX, TaskResult
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramRunner
@@ -34,9 +34,10 @@ async def land_submitted(
     """End a task's hold, and take its work through screening, hooks and the check. If they refuse it, hold it again."""
     pool = ProgramPool([], client, reporter.announce)
     programs = ProgramRunner(pool=pool, client=client, on_line=reporter.set_line)
-    queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
-    queue.is_repairing_target = LABEL in (task.labels or ())
-    runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=1)
+    repository = open_repository(worktrees, reporter.set_check)
+    if LABEL in (task.labels or ()):
+        repository.checker.begin_target_repair()
+    runner = MergeQueueRunner(programs, worktrees, repository, reporter, agents=1)
 
     async def land(job: Job) -> TaskResult:
         reporter.start(job)

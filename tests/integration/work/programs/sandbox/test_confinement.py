@@ -20,9 +20,9 @@ from claudebench.base.machine.project import Project, remember_sandbox
 from claudebench.errors import SettingsError
 from claudebench.testing import eventually
 from claudebench.work.git.command import Git, GitError
-from claudebench.work.merge_queue.checks import TreeChecker
+from claudebench.work.merge_queue.checks import SeriesChecks
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.merge_queue.replay import Replayer
+from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.programs.sandbox import bubblewrap, caches, ports, user_paths
 from claudebench.work.programs.sandbox.entry import LANDLOCK_CREATE_RULESET
 from claudebench.work.programs.sandbox.policy import Mount
@@ -70,10 +70,10 @@ async def open_worktrees(shop: Path, *, sandbox: bool = True, **settings: Any) -
     return Worktrees(await open_checkout(shop), Project(target="main", sandbox=sandbox, **settings))
 
 
-async def open_checker(shop: Path, **settings: Any) -> TreeChecker:
+async def open_checker(shop: Path, **settings: Any) -> SeriesChecks:
     """Return the merge queue's checker."""
     worktrees = await open_worktrees(shop, **settings)
-    return TreeChecker(worktrees, Replayer(worktrees.checkout.git), shop.parent, lambda _: None)
+    return SeriesChecks(open_repository(worktrees).checker)
 
 
 @asynccontextmanager

@@ -1,0 +1,119 @@
+"""The clone in which a merge queue works, with the tools that all its series share."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from claudebench.client.records.change import ChangeState
+from claudebench.work.commit_message import join_messages, read_summary
+from claudebench.work.git.command import Git
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.merge_queue.checks import TreeChecker
+from claudebench.work.merge_queue.history import patch_digests
+from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.merge_queue.refs import name_ref, name_state_dir, name_target
+from claudebench.work.merge_queue.replay import Replayer
+from claudebench.work.merge_queue.screening.screener import ChangeScreener
+from claudebench.work.model import DIFF_BYTES_MAX, RoundState
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+
+    from claudebench.base.machine.project import Project
+    from claudebench.client.records.change import ChangeOutcome, CheckResult, CodeChange
+    from claudebench.work.merge_queue.view import SeriesChange
+    from claudebench.work.worktrees.checkout import Checkout
+    from claudebench.work.worktrees.worktrees import Worktrees
+
+OPTIONS = (
+    "-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false",
+    "-c", "lfs.allowIncompletePush=false",
+)  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Repository:
+    """A clone, and the branch for which its work is meant. `open_repository` creates it.
+
+    Args:
+        state_dir: holds the merge queue's lock files and its `LocalNotes`.
+        conversations: the last state of each landed change's worktree, so that a rejection returns to the same
+            conversation.
+    """
+
+    checkout: Checkout
+    project: Project
+    git: Git
+    replayer: Replayer
+    checker: TreeChecker
+    screener: ChangeScreener
+    state_dir: Path
+    conversations: LocalNotes[RoundState]
+
+    @property
+    def target_name(self) -> str:
+        """The target's name in messages: `main` or `origin/main`."""
+        return name_target(self.project)
+
+    def with_target(self, remote: str, target: str) -> Repository:
+        """Return the same clone for work that is meant for a remote's branch."""
+        project = replace(self.project, remote=remote, target=target)
+        return replace(self, project=project, screener=_create_screener(self.checkout, project))
+
+    async def describe_ranges(
+        self, ranges: Sequence[tuple[str, str]], diff_bytes_max: int = DIFF_BYTES_MAX
+    ) -> CodeChange:
+        """Return the files, warnings and truncated diff of pairs of commits, one pair after the other."""
+        return await describe_change(self.git, self.project, ranges, diff_bytes_max)
+
+    async def describe(self, change: SeriesChange, diff_bytes_max: int = DIFF_BYTES_MAX) -> CodeChange:
+        """Return a change's files, diff, summary and messages, as its commits have them."""
+        details = await self.describe_ranges([(commit.parent, commit.id) for commit in change.commits], diff_bytes_max)
+        details.summary = read_summary(change.commits[-1].message, change.record.title or change.commits[0].subject)
+        details.message = join_messages([commit.message for commit in change.commits])
+        return details
+
+    async def describe_for_record(self, change: SeriesChange) -> CodeChange:
+        """Return `describe` with the digest of the patches, which also covers binary, masked and cut content."""
+        details, patches = await asyncio.gather(self.describe(change), patch_digests(self.git, change.commits))
+        details.patch_digest = hashlib.sha256(" ".join(patches.values()).encode()).hexdigest()
+        return details
+
+    async def describe_landing(self, change: SeriesChange, check: CheckResult, agent: str) -> ChangeOutcome:
+        """Return the outcome that records a change as landed, with its diff from git."""
+        outcome = change.outcome(ChangeState.LANDED)
+        outcome.details = await self.describe_for_record(change)
+        outcome.details.check = check
+        outcome.details.agent = agent
+        return outcome
+
+
+def open_repository(
+    worktrees: Worktrees,
+    on_check: Callable[[str], None] = lambda _: None,
+    on_pass: Callable[[CheckResult], None] = lambda _: None,
+) -> Repository:
+    """Return the repository of some worktrees. `TreeChecker` describes the callbacks."""
+    checkout = worktrees.checkout
+    git = Git(checkout.top, OPTIONS)
+    replayer = Replayer(git)
+    state_dir = name_state_dir(checkout.common_dir)
+    state_dir.mkdir(exist_ok=True)
+    return Repository(
+        checkout=checkout,
+        project=worktrees.project,
+        git=git,
+        replayer=replayer,
+        checker=TreeChecker(worktrees, replayer, state_dir, on_check, on_pass),
+        screener=_create_screener(checkout, worktrees.project),
+        state_dir=state_dir,
+        conversations=LocalNotes(state_dir / "conversations", RoundState),
+    )
+
+
+def _create_screener(checkout: Checkout, project: Project) -> ChangeScreener:
+    return ChangeScreener(checkout, name_ref(project, project.target))

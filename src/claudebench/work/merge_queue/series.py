@@ -1,0 +1,175 @@
+"""A series is a branch with the unmerged changes of a target: the landing branch, or the branch of a pull request.
+
+`BatchLander` adds changes to either kind. This module has what the two kinds share.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from contextlib import AsyncExitStack, asynccontextmanager
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+from msgspec.structs import replace
+
+from claudebench.work.leased_lock import hold_advisory_lock
+from claudebench.work.merge_queue.checks import SeriesChecks
+from claudebench.work.merge_queue.commit_style import read_style
+from claudebench.work.merge_queue.history import read_commits
+from claudebench.work.merge_queue.plan import RebuildPlanner
+from claudebench.work.merge_queue.records import ChangeRecords
+from claudebench.work.merge_queue.refs import queue_up
+from claudebench.work.merge_queue.screening.series import SeriesScreening
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Sequence
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.client.generated.types import ChangeRevision
+    from claudebench.client.records.change import ChangeOutcome, ChangeRecord, CheckResult
+    from claudebench.work.commit_message import CommitStyle
+    from claudebench.work.merge_queue.history import SeriesCommit
+    from claudebench.work.merge_queue.plan import CheckedSeries
+    from claudebench.work.merge_queue.refs import LandingRefs
+    from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.merge_queue.view import SeriesChange, SeriesView, WorkBase
+    from claudebench.work.worktrees.worktrees import Worktree
+
+
+class QueueReporter(Protocol):
+    """The receiver of a merge queue's progress."""
+
+    def set_check(self, description: str) -> None:
+        """Show what is being checked, such as `t-2 and t-3`. The description is '' when the check has ended."""
+
+    def announce(self, event: str, text: str) -> None:
+        """Report an event, such as `evicted`, with a sentence for the user."""
+
+
+class NewRevision(NamedTuple):
+    """A revision that a rebuild adds to the series, the agent that wrote it, and the hooks that accepted it."""
+
+    claim: ChangeRevision
+    agent: str
+    hooks: tuple[str, ...] = ()
+    follow_up_message: str = ""
+
+
+class RevisionsRefused(Exception):
+    """Raised when new revisions are no longer wanted, for example because their tasks were cancelled."""
+
+    def __init__(self, change_ids: list[str]) -> None:
+        super().__init__(change_ids)
+        self.change_ids = change_ids
+
+
+class Series(ABC):
+    """The branch, the records and the checks of one series. Reading or moving a branch can raise `MergeQueuePaused`.
+
+    Args:
+        client: holds the lock of the series' turn.
+        server: reads and writes the records. It may wait for an unavailable server, for example.
+        holds_ci_files: whether a change to CI files needs the user before it is pushed.
+    """
+
+    def __init__(
+        self,
+        repository: Repository,
+        refs: LandingRefs,
+        client: AsyncClient,
+        server: AsyncCommands,
+        *,
+        holds_ci_files: bool,
+    ) -> None:
+        self.name = refs.series
+        self.refs = refs
+        self.records = ChangeRecords(server, refs.series, refs.local_series, repository.screener.mask)
+        self.checks = SeriesChecks(repository.checker)
+        self.holds_ci_files = holds_ci_files
+        self._repository = repository
+        self._client = client
+        self._screening = SeriesScreening(repository.git, repository.screener, self.records, repository.project.remote)
+        self.planner = RebuildPlanner(repository, self.checks, self._screening)
+        self._style: CommitStyle | None = None
+        # Without this lock, a task that starts during a landing would find it unrecorded, and wait for a whole check.
+        self._publishing = asyncio.Lock()
+
+    @abstractmethod
+    async def read(self, *, strict: bool = True) -> SeriesView:
+        """Return the series without waiting for the turn. Without `strict`, a failed fetch is ignored."""
+
+    @abstractmethod
+    async def read_base(self) -> WorkBase:
+        """Return the commit from which new work starts. This also records a landing whose worker was killed."""
+
+    @abstractmethod
+    async def find_hook_base(self, base: str) -> str:
+        """Return the commit that the commit hooks see as HEAD, for work on top of `base`."""
+
+    @abstractmethod
+    async def is_up_to_date(self, view: SeriesView) -> bool:
+        """Return whether the branch needs neither a rebuild nor a check."""
+
+    @abstractmethod
+    async def recheck_base(self, view: SeriesView, task_id: str) -> bool:
+        """Return whether a task's failed revision is to blame, and not its base. This needs the turn, and may pause."""
+
+    @abstractmethod
+    async def record_findings(self) -> SeriesView:
+        """Record what git shows and the server has missed, and return the view. This needs the turn."""
+
+    @abstractmethod
+    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
+        """Move the branch to commits that have passed. `new` are their new revisions. This needs the turn.
+
+        Raises:
+            RevisionsRefused: the server no longer accepts some of the new revisions.
+            PushRefused: the remote has declined the commits.
+            Stale: someone else has moved the branch or begun a rebuild.
+        """
+
+    @asynccontextmanager
+    async def take_turn(self, *, wait: bool = True) -> AsyncIterator[SeriesView]:
+        """Get exclusive use of the series, and yield a view whose findings are recorded.
+
+        Raises:
+            Conflict: another process has the turn, and `wait` is false.
+        """
+        async with AsyncExitStack() as locks:
+            await locks.enter_async_context(queue_up(self.refs.turn_folder, wait=wait))
+            await self.refs.require_idle_checkout(wait=wait)
+            if self._repository.project.remote:
+                await locks.enter_async_context(
+                    hold_advisory_lock(self._client, self.refs.turn_lock, inf if wait else 0)
+                )
+            # The locks avoid wasted checks. This fences a process that has lost them.
+            await self.records.begin_rebuild()
+            yield await self.record_findings()
+
+    async def rebuild_in_turn(self, view: SeriesView) -> CheckedSeries:
+        """Rebuild the series for a caller that has the turn. Raise `Stale` if someone else has moved it."""
+        checked = await self.planner.build_passing(view)
+        await self.publish(view, checked)
+        return checked
+
+    async def read_removed(self, change: ChangeRecord) -> list[SeriesCommit]:
+        """Return the commits of a change that has left the landing branch."""
+        await self.refs.fetch_saved(change.saved_branch)
+        return await read_commits(self._repository.git, change.commits)
+
+    async def delete_restored(self, change: ChangeRecord, worktree: Worktree) -> None:
+        """Delete the branch that kept a removed change, if the worktree that has just landed had its commits."""
+        if worktree.has_restored(change.commits):
+            await self.refs.delete_saved(change.saved_branch, change.commits[-1])
+
+    async def commit_style(self) -> CommitStyle:
+        """Return how the target's commit messages are written. It is read once."""
+        if self._style is None:
+            self._style = await read_style(self._repository.git, self.refs.target_ref)
+        return self._style
+
+    async def _describe_new(self, change: SeriesChange, check: CheckResult, revision: NewRevision) -> ChangeOutcome:
+        check = replace(check, hooks=list(revision.hooks))
+        return await self._repository.describe_landing(change, check, revision.agent)
