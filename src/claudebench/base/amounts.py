@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from claudebench.errors import InvalidParams
 
 UNCOUNTED_PROGRAM = "it has run a task, and no model request was counted"  # a worker's reason for unknown usage
+HALF_CENT = 0.005
 UNKNOWN = "unknown"
 # A number without a suffix needs at least four digits, because `3` alone might be meant as dollars.
 _AMOUNT = re.compile(r"(?P<number>[0-9]{1,9}(?:\.[0-9]{1,6})?)(?P<suffix>usd|k|m|g|(?<=[0-9]{4}))")
@@ -32,15 +33,16 @@ def format_tokens(count: int) -> str:
 
 def format_dollars(dollars: float) -> str:
     """Format an exact amount, such as a budget: `$6.20`. An amount that would round to zero is `<$0.01`."""
-    return "<$0.01" if 0 < dollars < 0.005 else f"${dollars:,.2f}"  # noqa: PLR2004 - half a cent
+    return "<$0.01" if 0 < dollars < HALF_CENT else f"${dollars:,.2f}"
 
 
-def format_cost(dollars: float | None) -> str:
-    """Return an estimate: `about $6.20`. None stands for a price that is not known."""
+def format_cost(dollars: float | None, *, is_brief: bool = False) -> str:
+    """Return an estimate: `about $6.20`, or in brief `$6.20`. None stands for a price that is not known."""
     if dollars is None:
         return f"cost {UNKNOWN}"
-    text = format_dollars(dollars)
-    return text.replace("<", "under ") if text.startswith("<") else f"about {text}"
+    if 0 < dollars < HALF_CENT:
+        return "under $0.01"
+    return format_dollars(dollars) if is_brief else f"about {format_dollars(dollars)}"
 
 
 def describe_usage(row: dict[str, Any]) -> str:

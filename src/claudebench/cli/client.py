@@ -13,13 +13,16 @@ import getpass
 import json
 import os
 from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import cached_property
 from math import inf
 from pathlib import Path
 from time import monotonic, sleep
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast
 from urllib.parse import quote, unquote
 
 import click
+from msgspec import Struct, ValidationError, convert, structs
 
 from claudebench.base.machine.member_token import prove_token
 from claudebench.base.machine.membership import find_membership
@@ -33,7 +36,9 @@ from claudebench.client.base_client import TIMEOUT_S, encode_headers
 from claudebench.client.calls import Attempts
 from claudebench.client.events import EventStream
 from claudebench.client.generated.kinds import FOR_PERSONS
+from claudebench.client.typed_calls import prepare
 from claudebench.errors import (
+    ClaudeBenchError,
     InvalidParams,
     NotFound,
     RateLimited,
@@ -48,7 +53,15 @@ from claudebench.errors import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
+    from claudebench.client.generated.commands import BlockingCommands
+
 T = TypeVar("T")
+Item = TypeVar("Item")
+ActsAsUser = Literal["never", "if needed", "always"]
+"""When a refused call is repeated with the user's personal token.
+
+`never` is for commands that call any method by name. `always` is for commands that the guard denies to agents.
+"""
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
 DATA_DIR_HEADER = b"claudebench-data-dir"
 PROOF_HEADER = b"claudebench-token-proof"
@@ -66,6 +79,7 @@ def connect(
     *,
     timeout_s: float = TIMEOUT_S,
     may_create: bool = False,
+    acts_as_user: ActsAsUser = "if needed",
 ) -> TerminalClient:
     """Return a client for the server at `url`. An empty URL means the user's own server, which is started if needed.
 
@@ -77,7 +91,7 @@ def connect(
         raise SettingsError("--workspace is empty; omit it to use the default workspace of the server")
     start_own_server(url)
     name = workspace or as_exact(current_workspace())
-    client = TerminalClient(url, workspace=name, token_file=token_file, timeout_s=timeout_s)
+    client = TerminalClient(url, workspace=name, token_file=token_file, timeout_s=timeout_s, acts_as_user=acts_as_user)
     if workspace:
         client.select_workspace(as_exact(_find_full_name(client, may_create=may_create)))
     return client
@@ -95,7 +109,7 @@ def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
         return name
     client.select_workspace("")  # the server's default workspace
     try:
-        reply = client.call("workspace.get", name=name)
+        found = client.workspaces.get(name)
     except NotFound:
         name = expand_workspace(name, local_workspaces)
         if name in local_workspaces or may_create:
@@ -103,9 +117,9 @@ def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
         raise
     except (Unavailable, TimedOut, UnknownCommand):  # the command itself may work, from a cache or on an older build
         return expand_workspace(name, local_workspaces)
-    if similar := reply["similar"]:
+    if similar := found.similar:
         print_note(f"claudebench: {name} is a workspace of its own; for the repository, use --workspace {similar[0]}")
-    return str(reply["workspace"])
+    return found.workspace
 
 
 def start_own_server(url: str) -> None:
@@ -139,22 +153,55 @@ def _print_age(age_s: int) -> None:
     print_note(f"the server has no current result; this one is {age_s} s old")
 
 
+@dataclass(frozen=True)
+class CommandReply(Generic[T]):
+    """A command's result in two forms: `json` for `--json` to print, and `result` for code that reads its fields.
+
+    `result` cannot be encoded instead: it omits default values, and the fields of a newer server.
+    """
+
+    json: Any
+    result_type: type[T]
+
+    @cached_property
+    def result(self) -> T:
+        """The typed result. Raises ClaudeBenchError if the reply lacks a field, as an older server's can."""
+        try:
+            return convert(self.json, self.result_type)
+        except ValidationError as error:
+            raise ClaudeBenchError(f"cannot read the server's reply ({error}); see: claudebench doctor") from None
+
+    def items(self, select: Callable[[T], list[Item]]) -> list[CommandReply[Item]]:
+        """Return each item of a list field in both forms: `reply.items(lambda page: page.tasks)`."""
+        items = select(self.result)
+        all_fields = structs.fields(cast("Struct", self.result))
+        name = next(field.encode_name for field in all_fields if getattr(self.result, field.name) is items)
+        return [CommandReply(json, type(item)) for item, json in zip(items, self.json[name], strict=True)]
+
+
 class TerminalClient(client.Client):
     """A client that can change its workspace and headers, and that switches to the user's token when needed."""
 
-    is_following = False
-    """Whether calls wait for a server that has gone away, as commands with `--follow` do."""
-    acts_as_user: Literal["never", "if needed", "always"] = "if needed"
-    """When a refused call is repeated with the user's personal token.
-
-    `never` is for commands that call any method by name. `always` is for commands that the guard denies to agents.
-    """
+    _is_following = False
     _user_client: TerminalClient | None = None
     _last_failure_s = -inf
 
-    def __init__(self, url: str, **options: Any) -> None:
+    def __init__(self, url: str, *, acts_as_user: ActsAsUser = "if needed", **options: Any) -> None:
         """Pass `options` to `BaseClient`, by default without retries and with a note on a degraded result's age."""
         super().__init__(url, **{"workspace": "", "retries": False, "on_degraded": _print_age, **options})
+        self._acts_as_user = acts_as_user
+
+    def fetch(
+        self, make_call: Callable[[BlockingCommands], T], *, idempotency_key: str | None = None
+    ) -> CommandReply[T]:
+        """Run a typed call and keep the server's JSON too: `client.fetch(lambda server: server.task.get("t-7"))`."""
+        call = prepare(make_call)
+        metadata = {} if idempotency_key is None else {"idempotencyKey": idempotency_key}
+        return CommandReply(self.call(call.method, metadata, **call.params), call.result_type)
+
+    def follow(self) -> None:
+        """From now on, wait for a server that has gone away, as commands with `--follow` do."""
+        self._is_following = True
 
     def call(self, method: str, metadata: Mapping[str, Any] | None = None, /, **params: Any) -> Any:
         """Run a command, with the user's personal token if the command is known to need it.
@@ -162,12 +209,15 @@ class TerminalClient(client.Client):
         `params` are the request's fields and the keyword options of `Client.call`.
         """
         # Trying an agent's rights first would leave a refused call in the audit log.
-        if method in FOR_PERSONS and self.acts_as_user != "never":
+        if method in FOR_PERSONS and self._acts_as_user != "never":
             with suppress(Unavailable, TimedOut):  # the call reports this, or waits for the server
                 self._find_user_client()
             if self._user_client:
                 return self._user_client.call(method, metadata, **params)
         return super().call(method, metadata, **params)
+
+    def _call_typed(self, method: str, result_type: type[T], params: dict[str, Any]) -> T:
+        return CommandReply(self.call(method, **params), result_type).result
 
     def close(self) -> None:
         """Close the idle connections, including those that use the user's personal token."""
@@ -254,7 +304,7 @@ class TerminalClient(client.Client):
         A command that always needs this token is repeated silently, because the guard keeps agents from running it.
         Agents may run other commands, such as `task delete`, so the user must confirm those on a terminal.
         """
-        if self.acts_as_user == "never":
+        if self._acts_as_user == "never":
             return None
         # `right`: the command is not for agents. `token`: the server wants a valid token. `person`: this particular
         # change, such as retrying a dead letter, needs a member or the operator.
@@ -264,10 +314,10 @@ class TerminalClient(client.Client):
         user_client = self._find_user_client()
         if not user_client:
             return None
-        if self.acts_as_user == "always" or reason in {"right", "token"}:
+        if self._acts_as_user == "always" or reason in {"right", "token"}:
             return user_client
         is_interactive = os.isatty(0) and os.isatty(2)  # stdin and stderr
-        role = user_client.call("member.get_own")["role"] if is_interactive else ""
+        role = user_client.member.get_own().role if is_interactive else ""
         can_confirm = role == "operator" or (role == "member" and reason == "person")
         question = f"{format_cell(refusal.message)}\nDo it as the {role}?"
         if can_confirm and click.confirm(question, err=True):
@@ -279,16 +329,15 @@ class TerminalClient(client.Client):
         if self._user_client:
             return self._user_client
         if token := find_user_token(self):
-            user_client = TerminalClient(**self.options() | {"token": token})
-            user_client.acts_as_user = "never"
-            user_client.is_following = self.is_following
+            user_client = TerminalClient(**self.options() | {"token": token}, acts_as_user="never")
+            user_client._is_following = self._is_following
             user_client._headers = self._headers
             self._user_client = user_client
         return self._user_client
 
     def pause_or_raise(self, error: Unavailable | TimedOut) -> None:
         """Pause before the next attempt, or raise the error if the client is not following or never had a reply."""
-        if not (self.is_following and self._was_reached):
+        if not (self._is_following and self._was_reached):
             raise error
         if monotonic() - self._last_failure_s > QUIET_S:
             print_note(f"waiting for the server: {error.message}")
@@ -330,9 +379,9 @@ class TerminalClient(client.Client):
 
 def select_workspace_of(client: TerminalClient, agent: str) -> None:
     """Switch the client to the named agent's workspace, if exactly one session has that name."""
-    sessions = client.call("session.list", allWorkspaces=True, limit=AGENTS_MAX)["sessions"]
+    sessions = client.session.list(all_workspaces=True, limit=AGENTS_MAX).sessions
     session_name = agent.partition(".")[0]  # without a subagent's suffix
-    workspaces = [session["workspace"] for session in sessions if session["instanceId"] == session_name]
+    workspaces = [session.workspace for session in sessions if session.instance_id == session_name]
     if len(workspaces) == 1:  # a user's terminal sessions have the same name in every workspace
         client.select_workspace(workspaces[0])
 

@@ -13,7 +13,7 @@ import msgspec
 from claudebench.cli import output
 from claudebench.cli.caller import require_user
 from claudebench.cli.client import SESSION_VARIABLE
-from claudebench.client.records.issue import UnapprovedText, describe_ended_task
+from claudebench.client.records.issue import describe_ended_task
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized, count_noun
 from claudebench.work.forge.api.discovery import open_issue_forge, parse_issue_url
@@ -61,7 +61,7 @@ def import_from_url(client: TerminalClient, url: str, *, as_json: bool) -> None:
 def ask_for_approval(client: TerminalClient, task_id: str) -> bool:
     """Show the outsider's text that waits on a task, and return whether the user has approved it."""
     _refuse_agents()
-    text = msgspec.convert(client.call("issue.get_text", id=task_id), UnapprovedText)
+    text = client.issue.get_text(task_id)
     lines = f"{text.title}\n\n{text.body}".rstrip().split("\n")
     output.print_text(f"{text.url} is by {text.author}, who is not a person with write access. Its raw text:\n")
     output.print_text("\n".join(f"  | {line}" for line in lines))  # the margin keeps it from posing as our output
@@ -69,7 +69,7 @@ def ask_for_approval(client: TerminalClient, task_id: str) -> bool:
     if not click.confirm("Approve it?"):
         output.print_text(f"Not approved. To decline the task: claudebench task cancel {task_id}")
         return False
-    client.call("issue.approve", id=task_id, digest=text.digest)
+    client.issue.approve(task_id, text.digest)
     output.print_text(f"{task_id} has this text now. A later edit needs your approval again.")
     return True
 

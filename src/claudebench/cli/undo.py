@@ -47,10 +47,6 @@ would change, and asks for confirmation. Changes by others are kept. Needs the o
 @json_option
 def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], yes: bool, json: bool) -> int:
     """Undo a target, or list the calls. The word `apply` can be left out."""
-    from msgspec import convert
-
-    from claudebench.client.generated.types import UndoPlan
-
     if not target or target == "list":
         if yes:
             raise SettingsError("name the call, the agent or the task to undo; `claudebench undo` lists them")
@@ -58,8 +54,8 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
         return 0
     calls = _find_calls(client, target)
     paths = _to_snapshot_paths(only, calls)
-    reply = client.call("undo.preview", target=target, only=paths)
-    preview = convert(reply, UndoPlan)
+    reply = client.fetch(lambda server: server.undo.preview(target, only=paths, timeout_s=REPLY_WITHIN_S))
+    preview = reply.result
     if not json:
         _print_preview(preview, target)
 
@@ -73,14 +69,16 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
             preview = complete
             with_unsure = True
     if preview.files and is_confirmed:
-        reply = client.call(
-            "undo.apply", fingerprint=preview.fingerprint, target=target, only=paths, withUnsure=with_unsure
+        reply = client.fetch(
+            lambda server: server.undo.apply(
+                preview.fingerprint, target, only=paths, with_unsure=with_unsure, timeout_s=REPLY_WITHIN_S
+            )
         )
 
-    result = convert(reply, UndoPlan)
+    result = reply.result
     failed_steps = _find_failures(preview, result)
     if json:
-        output.print_json(reply)
+        output.print_json(reply.json)
     elif result.undo_id:
         _print_result(result.undo_id, failed_steps, calls)
     return errors.FAILED if failed_steps else 0
@@ -96,13 +94,14 @@ def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: boo
     from claudebench.cli.review.display import page_lines
 
     calls = _find_calls(client, target)
-    reply = client.call("undo.diff", target=target, only=_to_snapshot_paths(paths, calls))
+    only = _to_snapshot_paths(paths, calls)
+    reply = client.fetch(lambda server: server.undo.diff(target, only=only, timeout_s=REPLY_WITHIN_S))
     if json:
-        output.print_json(reply)
+        output.print_json(reply.json)
         return
-    text = reply["diff"].removesuffix("\n") or f"No change of such a file by {target} is saved."
+    text = reply.result.diff.removesuffix("\n") or f"No change of such a file by {target} is saved."
     page_lines((LINE_KINDS.get(line[:1], "same"), line) for line in text.split("\n"))
-    if reply["isCutOff"]:
+    if reply.result.is_cut_off:
         output.print_note("this is only the start of the diff; name a file or a directory to see the rest")
 
 
@@ -122,34 +121,34 @@ def forget(client: TerminalClient, path: Path, yes: bool, save_again: bool, json
             raise SettingsError(f"to erase the saved versions, add --yes. {warning}")
         if not click.confirm(f"Erase the saved versions? {warning}", err=True):
             return
-    reply = client.call("undo.forget", timeout_s=REPLY_WITHIN_S, path=absolute_path, saveAgain=save_again)
+    reply = client.fetch(
+        lambda server: server.undo.forget(absolute_path, save_again=save_again, timeout_s=REPLY_WITHIN_S)
+    )
+    erased = reply.result
     if json:
-        output.print_json(reply)
+        output.print_json(reply.json)
     elif save_again:
         output.print_text(f"{shown_path} is saved again")
-    elif reply["files"]:
-        output.print_text(f"erased {count_noun(reply['versions'], 'version')} of {count_noun(reply['files'], 'file')}")
+    elif erased.files:
+        output.print_text(f"erased {count_noun(erased.versions, 'version')} of {count_noun(erased.files, 'file')}")
     else:
         output.print_text(f"nothing of {shown_path} is saved")
 
 
 def _list_calls(client: TerminalClient, only: tuple[Path, ...], *, json: bool) -> None:
     """Print the latest calls that can be undone, and a note if there are none or undo is unavailable."""
-    from msgspec import convert
-
-    from claudebench.client.generated.types import SavedCalls
-
-    reply = client.call("undo.list", allWorkspaces=not client.workspace, only=[str(_resolve(path)) for path in only])
+    paths = [str(_resolve(path)) for path in only]
+    reply = client.fetch(lambda server: server.undo.list(all_workspaces=not client.workspace, only=paths))
     if json:
-        output.print_json(reply)
+        output.print_json(reply.json)
         return
-    rows = [_format_row(call) for call in convert(reply, SavedCalls).calls]
+    rows = [_format_row(call) for call in reply.result.calls]
     if rows:
         output.print_table(("id", "age", "agent", "task", "checkout", "changes", "call"), rows, fold=2)
-    status = client.call("undo.status")
-    if not status["isLocal"]:
+    status = client.undo.status()
+    if not status.is_local:
         output.print_note("there is no undo for your checkouts with a server on another machine")
-    elif not status["isOn"]:
+    elif not status.is_on:
         output.print_note('undo is off, so nothing new is saved; set undo = "on", and type: claudebench restart')
     elif only and not rows:
         output.print_note("no change of this path is saved")
@@ -196,16 +195,13 @@ def _name_files(call: SavedCall, count: int) -> str:
 
 
 def _find_calls(client: TerminalClient, target: str) -> list[SavedCall]:
-    """Return a target's calls. Also switch the client to their workspace and to a long timeout."""
-    from msgspec import convert
-
+    """Return a target's calls. Also switch the client to their workspace."""
     from claudebench.base.machine.workspace import as_exact
     from claudebench.cli.client import select_workspace_of
-    from claudebench.client.generated.types import SavedCalls
 
-    client.timeout_s = REPLY_WITHIN_S
-    reply = client.call("undo.list", target=target, allWorkspaces=not client.workspace, limit=200)
-    calls = convert(reply, SavedCalls).calls
+    calls = client.undo.list(
+        target=target, all_workspaces=not client.workspace, limit=200, timeout_s=REPLY_WITHIN_S
+    ).calls
     if not calls and not click.get_current_context().params["workspace"]:
         # The target may name an agent in another workspace.
         select_workspace_of(client, target)
@@ -305,13 +301,9 @@ def _print_steps(steps: list[UndoStep]) -> None:
 
 def _preview_with_unsure(client: TerminalClient, target: str, preview: UndoPlan) -> UndoPlan | None:
     """Return the plan that also reverts the unsure changes. Return None if it adds nothing or nobody can be asked."""
-    from msgspec import convert
-
-    from claudebench.client.generated.types import UndoPlan
-
     if not sys.stdin.isatty() or all(step.action != "unsure" for step in preview.steps):
         return None
-    complete = convert(client.call("undo.preview", target=target, withUnsure=True), UndoPlan)
+    complete = client.undo.preview(target, with_unsure=True, timeout_s=REPLY_WITHIN_S)
     return complete if complete.fingerprint != preview.fingerprint else None
 
 

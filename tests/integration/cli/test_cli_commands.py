@@ -12,6 +12,7 @@ import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import pytest
 import pytest_asyncio
 from tests.integration.command_line import ENDED_WITHIN_S, CommandResult, run_command
@@ -485,18 +486,25 @@ async def test_a_terminal_gets_a_table(shell: Shell) -> None:
     assert len(output.splitlines()) == 2
 
 
-def _request_commands(command: Any) -> list[RequestCommand]:
+def _request_commands(command: Any) -> list[RequestCommand[Any]]:
     if subcommands := getattr(command, "commands", None):
         return [found for each in subcommands.values() for found in _request_commands(each)]
     return [each for each in getattr(command.callback, "args", ()) if isinstance(each, RequestCommand)]
 
 
 @for_each_row("request_command", _request_commands(app.load_all()))
-async def test_cli_options_match_the_request(request_command: RequestCommand) -> None:
-    """A `RequestCommand` names the request type of its command and describes each option."""
+async def test_cli_options_match_the_request(request_command: RequestCommand[Any]) -> None:
+    """A `RequestCommand` names the types and the page fields of its command, and describes each option."""
     command = next(each for each in COMMANDS if each.name == request_command.command)
     module, _, name = request_command.request_type.partition(":")
 
     assert (command.input.__module__, command.input.__name__) == (module, name)
+    if result_type := request_command.result_type:
+        assert command.output.__name__ in [base.__name__ for base in result_type().__mro__]
+    else:
+        assert not any((request_command.show, request_command.is_failure, request_command.summary))
+    if pages := request_command.pagination:
+        result_fields = {field.encode_name for field in msgspec.structs.fields(command.output)}
+        assert {pages.items_field, pages.next_cursor_field, "hasMore"} <= result_fields
     assert request_command.changes == command.changes
     assert [option.cli_name for option in _request_fields(request_command) if "description" not in option.schema] == []

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from rich.console import Console
 
+from claudebench.cli.client import TerminalClient
 from claudebench.cli.screen import question_prompt
 from claudebench.cli.screen.live import TOO_LONG, lines_above
 from claudebench.cli.screen.pages import ScreenPage
 from claudebench.cli.screen.question_prompt import ANSWER_AFTER_S, QuestionPrompt
 from claudebench.errors import Conflict, Unavailable
 
-if TYPE_CHECKING:
-    from claudebench.cli.client import TerminalClient
-
 COVERS = {"session": "exactly this", "always": "exactly this, by every agent"}
 
 
-class FakeServer:
+class FakeServer(TerminalClient):
     """A client whose server has the given open questions."""
 
     def __init__(self, *ids: str) -> None:
@@ -33,26 +31,28 @@ class FakeServer:
     def question(id_: str, **fields: Any) -> dict[str, Any]:
         """Return a question about a call with the name of its id."""
         known = {"workspace": "shop", "repository": "shop", "instanceId": "claude-1", "covers": COVERS}
+        known |= {"agent": "claude-code", "cwd": "/shop", "tool": "Bash"}
         return {"id": id_, "call": f"run {id_}", "reason": "", "ageMs": 0, **known, **fields}
 
     def select_workspace(self, name: str) -> None:
         """Remember the workspace of the next answer."""
         self.workspace = name
 
-    def call(self, method: str, **params: Any) -> dict[str, Any]:
+    def call(self, method: str, _metadata: object = None, /, **params: Any) -> dict[str, Any]:
         """Answer the two commands of a prompt."""
         if self.is_away:
             raise Unavailable("no reply")
         if method == "approval.list":
             return {"questions": list(self.questions)}
         if method == "member.get_own":
-            return {"member": ""}
+            return {"member": "", "role": "operator", "machine": "", "workspaces": []}
         question = next((each for each in self.questions if each["id"] == params["id"]), None)
         if not question:
             raise Conflict("it is already allowed")
         self.questions.remove(question)
         self.answers.append((params["id"], params["decision"], params["scope"], params["reason"]))
-        return {"remembered": {"id": "a-1", "covers": COVERS[params["scope"]]}} if params["scope"] != "once" else {}
+        remembered = {"id": "a-1", "covers": COVERS[params["scope"]]} if params["scope"] != "once" else None
+        return {"id": params["id"], "state": "allowed", "reason": "", "remembered": remembered}
 
 
 class User:
@@ -62,8 +62,7 @@ class User:
         """Show the prompt."""
         self.now_s = 100.0
         patch.setattr(question_prompt, "monotonic", lambda: self.now_s)
-        client: TerminalClient = server  # type: ignore[assignment]
-        self.prompt = QuestionPrompt(client)
+        self.prompt = QuestionPrompt(server)
         self.look()
 
     def look(self) -> None:
@@ -120,7 +119,7 @@ def test_text_is_never_an_answer_to_another_question(monkeypatch: pytest.MonkeyP
     user.press(*"t yet", "\r")
 
     assert not server.answers
-    assert user.prompt.questions[0]["id"] == "q-2"
+    assert user.prompt.questions[0].id == "q-2"
     assert "No longer waits" in user.prompt.result
 
 
@@ -131,7 +130,7 @@ def test_new_questions_do_not_move_the_first(monkeypatch: pytest.MonkeyPatch) ->
     server.questions.insert(0, server.question("q-1", ageMs=5000))
     user.prompt.refresh()
 
-    assert [each["id"] for each in user.prompt.questions] == ["q-2", "q-1"]
+    assert [each.id for each in user.prompt.questions] == ["q-2", "q-1"]
 
 
 def test_nothing_can_be_answered_without_the_server(monkeypatch: pytest.MonkeyPatch) -> None:

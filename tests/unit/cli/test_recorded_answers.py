@@ -9,6 +9,7 @@ import pytest
 
 from claudebench.agents.guard.learned_rules import CoveredCommands, Proposal
 from claudebench.cli.guard.replay import learn, to_toml
+from claudebench.client.generated.commands import BlockingCommands
 from claudebench.errors import Unavailable
 
 if TYPE_CHECKING:
@@ -19,18 +20,18 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 
 
-class EventLogClient:
+class EventLogClient(BlockingCommands):
     """A client of a server without a record, whose event log has questions about `npm publish` and their answers."""
 
     def __init__(self, cwd: Path, answers: list[Json], rule_id: str = "publish") -> None:
         """Create a log with one question for each answer."""
         call = {"ruleId": rule_id, "tool": "Bash", "call": "npm publish", "cwd": str(cwd)}
         answered = [{"state": "allowed", "reason": "", **answer} for answer in answers]
-        self.events = [
-            event
+        self._events = [
+            {"id": "1-0", "time": "", **event}
             for number, answer in enumerate(answered)
             for event in (
-                {"type": "approval.requested", "subject": f"q-{number}", "time": "", "payload": {"question": call}},
+                {"type": "approval.requested", "subject": f"q-{number}", "payload": {"question": call}},
                 {"type": "approval.answered", "subject": f"q-{number}", "payload": answer},
             )
         ]
@@ -38,13 +39,13 @@ class EventLogClient:
     def select_workspace(self, name: str) -> None:
         """Accept any workspace."""
 
-    def call(self, command: str, **_: object) -> Json:
+    def call(self, command: str, /, **_: object) -> Json:
         """Return the names of the workspaces, or all events as one page."""
         if command == "workspace.list":
             return {"workspaces": ["shop"]}
         if command == "record.status":
             raise Unavailable("this server keeps no record")
-        return {"events": self.events, "nextAfter": "", "hasMore": False}
+        return {"events": self._events, "nextAfter": "", "hasMore": False}
 
 
 @pytest.fixture

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
 
-
-def describe_caller(row: dict[str, Any]) -> str:
-    """Return a text such as `ada/w1 (ada on laptop, 10.0.0.9)`, leaving out the parts that the row lacks."""
-    member_on_machine = f"{row['member']} on {row['machine']}" if row.get("machine") else ""
-    actor = row.get("actor", "")
-    origin = ", ".join(filter(None, (member_on_machine, row.get("address"))))
+def describe_caller(actor: str, member: str, machine: str, address: str = "") -> str:
+    """Return a text such as `ada/w1 (ada on laptop, 10.0.0.9)`, leaving out the parts that are empty."""
+    member_on_machine = f"{member} on {machine}" if machine else ""
+    origin = ", ".join(filter(None, (member_on_machine, address)))
     if actor and origin:
         return f"{actor} ({origin})"
     return actor or origin

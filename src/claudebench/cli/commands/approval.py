@@ -15,7 +15,11 @@ from claudebench.cli.parsing.options import example, json_option, token_file_opt
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from pathlib import Path
+
+    from claudebench.cli.screen.question_prompt import AnswerDecision, AnswerScope
+    from claudebench.client.generated.types import AnswerInForce, Question
 
 app = create_group("approval", "claudebench approval watch")
 app.add_command(lazy("watch", "screen.approval_watch", "Answer each agent's question as it arrives, with one key."))
@@ -33,23 +37,23 @@ def list_(url: str, token_file: Path | None, json: bool) -> None:
     prompt = QuestionPrompt(connect(url, workspace=None, token_file=token_file))
     prompt.refresh()
     if json:
-        output.print_json({"questions": prompt.questions})
+        output.print_json({"questions": [prompt.to_json(question) for question in prompt.questions]})
         return
     for index, question in enumerate(prompt.questions):
-        output.print_text(f"{question['id']}: " + "\n".join(prompt.describe_question(index)) + "\n")
+        output.print_text(f"{question.id}: " + "\n".join(prompt.describe_question(index)) + "\n")
     if prompt.questions:
         output.print_note("answer with: claudebench approval allow ID, or: claudebench approval watch")
     else:
         output.print_note("no agent waits for your approval")
 
 
-def find_workspace(records: list[dict[str, Any]], id_: str) -> str:
+def find_workspace(records: Sequence[Question | AnswerInForce], id_: str) -> str:
     """Return the workspace of the record, such as a question, that has this id, or '' if there is none.
 
     Raises:
         SettingsError: the id exists in several workspaces. This happens only with data from an earlier version.
     """
-    names = [record["workspace"] for record in records if record["id"] == id_]
+    names = [record.workspace for record in records if record.id == id_]
     if len(names) > 1:
         raise SettingsError(f"{id_} exists in {' and '.join(names)}; choose one with --workspace {names[0]}")
     return names[0] if names else ""
@@ -63,7 +67,7 @@ def _confirm() -> None:
     raise Exit(1)
 
 
-def _scope(session: bool, always: bool) -> str:
+def _scope(session: bool, always: bool) -> AnswerScope:
     """Return how long an answer applies, according to the flags --session and --always."""
     if session and always:
         raise SettingsError("use either --session or --always")
@@ -73,37 +77,47 @@ def _scope(session: bool, always: bool) -> str:
 
 
 def _answer(
-    decision: str, question_id: str, reason: tuple[str, ...], session: bool, always: bool, json: bool, **server: Any
+    decision: AnswerDecision,
+    question_id: str,
+    reason: tuple[str, ...],
+    session: bool,
+    always: bool,
+    json: bool,
+    **server: Any,
 ) -> None:
     """Allow or deny a waiting call. On a terminal, confirm first if the answer will also cover later calls.
 
     `server` holds the connection options for `connect`: the URL, workspace and token file.
     """
     from claudebench.cli.client import connect
+    from claudebench.cli.screen.question_prompt import describe_covered
 
     client = connect(**server)
     workspace = server["workspace"]
     scope = _scope(session, always)
     question_id = question_id if question_id.startswith("q-") else f"q-{question_id}"
-    questions = client.call("approval.list", allWorkspaces=not workspace)["questions"]
+    questions = client.approval.list(all_workspaces=not workspace).questions
     # The answer must be sent to the workspace in which the question was asked.
     if name := find_workspace(questions, question_id):
         client.select_workspace(name)
-    question = next((candidate for candidate in questions if candidate["id"] == question_id), None)
+    question = next((candidate for candidate in questions if candidate.id == question_id), None)
     if question and scope != "once" and sys.stdin.isatty():
-        output.print_note(f"this {decision}s {question['covers'][scope]}")
+        output.print_note(f"this {decision}s {describe_covered(question, scope)}")
         _confirm()
-    answered = client.call("approval.answer", id=question_id, decision=decision, scope=scope, reason=" ".join(reason))
+    reply = client.fetch(
+        lambda server: server.approval.answer(question_id, decision, scope=scope, reason=" ".join(reason))
+    )
     if json:
-        output.print_json(answered)
+        output.print_json(reply.json)
         return
-    output.print_text(f"{question_id} {answered['state']}" + (f": {question['call']}" if question else ""))
-    if remembered := answered.get("remembered"):
-        output.print_text(f"This covers {remembered['covers']}.")
-        output.print_text(f"To undo this: claudebench guard rules revoke {remembered['id']}")
+    answered = reply.result
+    output.print_text(f"{question_id} {answered.state}" + (f": {question.call}" if question else ""))
+    if remembered := answered.remembered:
+        output.print_text(f"This covers {remembered.covers}.")
+        output.print_text(f"To undo this: claudebench guard rules revoke {remembered.id}")
 
 
-def _declare_answer(decision: str, help_text: str, example_line: str) -> None:
+def _declare_answer(decision: AnswerDecision, help_text: str, example_line: str) -> None:
     """Register the command `approval allow` or `approval deny`."""
 
     @app.command(decision, help=help_text, epilog=example(example_line))

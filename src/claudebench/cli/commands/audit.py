@@ -10,7 +10,7 @@ import stat
 import sys
 from contextlib import contextmanager
 from time import sleep
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NotRequired, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import click
 from click.exceptions import Exit
@@ -21,6 +21,7 @@ from claudebench.cli.commands.record import each_workspace
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import PATH, example, json_option, server_options, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -28,7 +29,8 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import TextIO
 
-    from claudebench.cli.client import TerminalClient
+    from claudebench.cli.client import CommandReply, TerminalClient
+    from claudebench.client.generated.types import AuditFinding, AuditHead, AuditPage, AuditRow
 
 POLL_EVERY_S = 0.5
 PAGE_SIZE = 1000
@@ -37,20 +39,24 @@ EXIT_TAMPERED = 1
 COLUMNS = ("row", "time", "action", "subject", "actor", "role", "outcome", "detail")
 
 
-class ChainSummary(TypedDict):
-    """The verified part of one workspace's hash chain, as `--json` prints it."""
+class ChainSummary(NamedTuple):
+    """The verified part of one workspace's hash chain."""
 
     workspace: str
     rows: int
     last: int  # sequence number of the last row
-    head: NotRequired[dict[str, Any]]  # absent if the end of the chain is unknown
+    head: AuditHead | None  # None if the end of the chain is unknown
+
+    def to_json(self) -> dict[str, Any]:
+        head = {"head": output.list_fields(self.head)} if self.head else {}
+        return {"workspace": self.workspace, "rows": self.rows, "last": self.last, **head}
 
 
 class VerifiedChain(NamedTuple):
     """One workspace's hash chain and the problems found in it."""
 
     summary: ChainSummary
-    findings: list[dict[str, Any]]
+    findings: list[AuditFinding]
 
 
 class AuditVerdict(NamedTuple):
@@ -58,8 +64,12 @@ class AuditVerdict(NamedTuple):
 
     intact: bool
     rows: int
-    findings: list[dict[str, Any]]
+    findings: list[tuple[str, AuditFinding]]  # each with its workspace
     chains: list[ChainSummary]
+
+    def to_json(self) -> dict[str, Any]:
+        findings = [{"workspace": workspace, **output.list_fields(finding)} for workspace, finding in self.findings]
+        return self._asdict() | {"findings": findings, "chains": [chain.to_json() for chain in self.chains]}
 
 
 app = create_group("audit", "claudebench data audit verify")
@@ -93,17 +103,15 @@ def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> No
         chains = [_verify_file(file.expanduser(), key.expanduser())]
     else:
         chains = [_verify_server(client) for client in each_workspace(server)]
-    findings = []
-    for chain in chains:
-        findings += [{"workspace": chain.summary["workspace"], **finding} for finding in chain.findings]
+    findings = [(chain.summary.workspace, finding) for chain in chains for finding in chain.findings]
     verdict = AuditVerdict(
-        intact=all(finding["kind"] == "unchecked" for finding in findings),
-        rows=sum(chain.summary["rows"] for chain in chains),
+        intact=all(finding.kind == "unchecked" for _, finding in findings),
+        rows=sum(chain.summary.rows for chain in chains),
         findings=findings,
         chains=[chain.summary for chain in chains],
     )
     if json:
-        output.print_json(verdict._asdict())
+        output.print_json(verdict.to_json())
     else:
         _print_verdict(verdict)
     if not verdict.intact:
@@ -113,44 +121,41 @@ def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> No
 def _verify_server(client: TerminalClient) -> VerifiedChain:
     """Have the server verify the chain of the client's workspace, page by page."""
     # Where verification continues: after this row, whose MAC links the next row to the chain.
-    position: dict[str, Any] = {"afterSeq": 0, "mac": ""}
+    position = results.AuditCursor(after_seq=0, mac="")
     rows = 0
     findings = []
     with output.progress("rows") as report:
         while True:
-            page = client.call("audit.verify", limit=VERIFY_ROWS_MAX, **position)
-            rows += page["rows"]
-            findings += page["findings"]
-            report(rows, page["last"])
-            if "next" not in page:
+            page = client.audit.verify(limit=VERIFY_ROWS_MAX, after_seq=position.after_seq, mac=position.mac)
+            rows += page.rows
+            findings += page.findings
+            report(rows, page.last)
+            if not page.next:
                 break
-            position = page["next"]
-    summary = ChainSummary(workspace=client.workspace, rows=rows, last=page["last"])
-    if "head" in page:
-        summary["head"] = page["head"]
+            position = page.next
+    summary = ChainSummary(workspace=client.workspace, rows=rows, last=page.last, head=page.head)
     return VerifiedChain(summary, findings)
 
 
 def _verify_file(file: Path, key: Path) -> VerifiedChain:
     """Verify the hash chain in an exported file with the audit keys in the file `key`. No server is needed."""
-    import msgspec
+    from msgspec import convert
 
     from claudebench.core.domains.audit.export import verify_file
     from claudebench.core.domains.audit.keys import read_keys
 
     with output.progress("rows") as report:
         chain = verify_file(file, read_keys(key), report)
-    findings = msgspec.to_builtins(chain.findings())
-    summary = ChainSummary(workspace=chain.workspace, rows=chain.row_count, last=chain.last_seq)
-    if chain.head:
-        summary["head"] = msgspec.to_builtins(chain.head)
+    findings = convert(chain.findings(), list[results.AuditFinding], from_attributes=True)
+    head = convert(chain.head, results.AuditHead, from_attributes=True) if chain.head else None
+    summary = ChainSummary(workspace=chain.workspace, rows=chain.row_count, last=chain.last_seq, head=head)
     return VerifiedChain(summary, findings)
 
 
 def _print_verdict(verdict: AuditVerdict) -> None:
     """Print whether the audit log is intact, and the findings. Each finding covers the rows from `seq` to `to`."""
-    unchecked = [finding for finding in verdict.findings if finding["kind"] == "unchecked"]
-    unchecked_rows = sum(finding["to"] - finding["seq"] + 1 for finding in unchecked)
+    unchecked = [finding for _, finding in verdict.findings if finding.kind == "unchecked"]
+    unchecked_rows = sum(finding.to - finding.seq + 1 for finding in unchecked)
     if not verdict.intact:
         intact = "NO"
     elif unchecked_rows:
@@ -158,12 +163,12 @@ def _print_verdict(verdict: AuditVerdict) -> None:
     else:
         intact = "yes"
     output.print_fields({"intact": intact, "workspaces": len(verdict.chains), "rows": verdict.rows})
-    if any(chain["rows"] and "head" not in chain for chain in verdict.chains):
+    if any(chain.rows and not chain.head for chain in verdict.chains):
         output.print_note("the end of the chain is not known: rows removed at the end would not be detected")
     if verdict.findings:
         rows = (
-            (finding["workspace"], finding["kind"], finding["seq"], finding["to"], finding["message"])
-            for finding in verdict.findings
+            (workspace, finding.kind, finding.seq, finding.to, finding.message)
+            for workspace, finding in verdict.findings
         )
         output.print_table(("workspace", "finding", "from row", "to row", "message"), rows)
 
@@ -175,35 +180,35 @@ def _print_verdict(verdict: AuditVerdict) -> None:
 @click.option("--json", is_flag=True, help="Print one JSON object per line.")
 def tail(client: TerminalClient, count: int, follow: bool, json: bool) -> None:
     """Print the newest rows of the audit log."""
-    page = client.call("audit.tail", limit=count)
+    page = client.fetch(lambda server: server.audit.tail(limit=count))
     if not json:
-        output.print_table(COLUMNS, map(_row_cells, page["rows"]))
+        output.print_table(COLUMNS, map(_row_cells, page.result.rows))
     while True:
         if json:
-            for row in page["rows"]:
-                output.print_json(row)
+            for row in page.items(lambda result: result.rows):
+                output.print_json(row.json)
         if not follow:
             return
         try:
-            page = _wait_for_rows(client, page["nextAfterSeq"])
+            page = _wait_for_rows(client, page.result.next_after_seq)
         except KeyboardInterrupt:
             return
         if not json:
-            output.print_rows(map(_row_cells, page["rows"]))
+            output.print_rows(map(_row_cells, page.result.rows))
 
 
-def _wait_for_rows(client: TerminalClient, after: int) -> dict[str, Any]:
+def _wait_for_rows(client: TerminalClient, after: int) -> CommandReply[AuditPage]:
     """Poll until the audit log has rows after the sequence number `after`, and return their first page."""
     while True:
-        page = client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE)
-        if page["rows"]:
-            return dict(page)
+        page = client.fetch(lambda server: server.audit.tail(after_seq=after, limit=PAGE_SIZE))
+        if page.result.rows:
+            return page
         sleep(POLL_EVERY_S)
 
 
-def _row_cells(row: dict[str, Any]) -> tuple[Any, ...]:
-    by = describe_caller(row)
-    return row["seq"], row["at"], row["action"], row["subject"], by, row["role"], row["outcome"], row["detail"]
+def _row_cells(row: AuditRow) -> tuple[Any, ...]:
+    by = describe_caller(row.actor, row.member, row.machine, row.address)
+    return row.seq, row.at, row.action, row.subject, by, row.role, row.outcome, row.detail
 
 
 @app.command(epilog=example("claudebench data audit export --out audit.jsonl"))
@@ -222,26 +227,26 @@ def export(client: TerminalClient, out: Path | None, form: Literal["jsonl", "csv
 
     The file can be verified without a server, with the audit key.
     """
-    import msgspec
+    from msgspec import convert, to_builtins
 
+    from claudebench.core.domains.audit import hash_chain
     from claudebench.core.domains.audit.export import AuditExporter
-    from claudebench.core.domains.audit.hash_chain import AuditChainState, AuditRow
 
-    newest = client.call("audit.tail", limit=1)
-    head = newest.get("head")
-    state = msgspec.convert(newest, AuditChainState)
+    newest = client.audit.tail(limit=1)
+    head = newest.head
+    state = convert(to_builtins(newest), hash_chain.AuditChainState)
     with _open_output(out) as file, output.progress("rows") as report:
-        exporter = AuditExporter(file, form, newest["workspace"], state)
+        exporter = AuditExporter(file, form, newest.workspace, state)
         after = 0
         # Stop at the head that was read above, so that the file matches it even if rows are added meanwhile.
-        last = head["seq"] if head else None
+        last = head.seq if head else None
         while last is None or after < last:
-            page = client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE)
-            rows = [row for row in msgspec.convert(page["rows"], list[AuditRow]) if last is None or row.seq <= last]
-            exporter.write(rows)
+            page = client.audit.tail(after_seq=after, limit=PAGE_SIZE)
+            rows = [row for row in page.rows if last is None or row.seq <= last]
+            exporter.write(convert(to_builtins(rows), list[hash_chain.AuditRow]))
             if not rows:
                 return
-            after = page["nextAfterSeq"]
+            after = page.next_after_seq
             report(after, last)
 
 

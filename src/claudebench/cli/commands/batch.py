@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from codecs import BOM_UTF8
+from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
 from time import sleep
@@ -15,14 +16,16 @@ from click.exceptions import Exit
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import PATH, example, json_option, with_creating_client
+from claudebench.cli.parsing.options import PATH, example, json_option, with_agent_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
 from claudebench.errors import NotFound, SettingsError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.cli.client import TerminalClient
+    from claudebench.cli.client import CommandReply, TerminalClient
+    from claudebench.client.generated.types import Batch, BatchList, ItemFailure
 
 MODEL = "claudebench.core.domains.coordination.batches"
 ITEMS_MAX = 10_000
@@ -42,35 +45,35 @@ class BatchLine(NamedTuple):
     item: dict[str, Any]
 
 
-def print_batch(batch: dict[str, Any]) -> None:
+def print_batch(batch: Batch) -> None:
     output.print_text(describe(batch))
-    if batch["failed"]:
-        rows = ((failure["index"] + 1, describe_failure(failure)) for failure in batch["failed"])
+    if batch.failed:
+        rows = ((failure.index + 1, describe_failure(failure)) for failure in batch.failed)
         output.print_table(("item", "error"), rows)
 
 
-def describe(batch: dict[str, Any]) -> str:
+def describe(batch: Batch) -> str:
     """Return the progress of a batch as a sentence."""
-    failed = f", {batch['itemsFailed']:,} of them failed" if batch["itemsFailed"] else ""
-    return f"{batch['batchId']} is {batch['state']}: {batch['itemsProcessed']:,} of {batch['items']:,} items{failed}"
+    failed = f", {batch.items_failed:,} of them failed" if batch.items_failed else ""
+    return f"{batch.batch_id} is {batch.state}: {batch.items_processed:,} of {batch.items:,} items{failed}"
 
 
-def describe_failure(failure: dict[str, Any]) -> str:
+def describe_failure(failure: ItemFailure) -> str:
     """Return the error of an item, and whether it may have had an effect."""
-    caveat = "" if failure["outcome"] == "not_done" else " (the item may have had an effect)"
-    return f"{failure['message']}{caveat}"
+    caveat = "" if failure.outcome == "not_done" else " (the item may have had an effect)"
+    return f"{failure.message}{caveat}"
 
 
-def print_batches(answer: dict[str, Any]) -> None:
+def print_batches(answer: BatchList) -> None:
     rows = (
         (
-            batch["batchId"],
-            batch["state"],
-            f"{batch['itemsProcessed']}/{batch['items']}",
-            batch["itemsFailed"],
-            batch["createdAt"],
+            batch.batch_id,
+            batch.state,
+            f"{batch.items_processed}/{batch.items}",
+            batch.items_failed,
+            batch.created_at,
         )
-        for batch in answer["batches"]
+        for batch in answer.batches
     )
     output.print_table(("batch", "state", "items", "failed", "created"), rows)
 
@@ -82,34 +85,33 @@ app = create_group("batch", "claudebench coordinate batch run task.create tasks.
 @click.argument("method", help="Command to run, such as task.create.")
 @click.argument("file", type=PATH, help="File with the parameters of one call in each line, as JSON; - for stdin.")
 @click.option("--id", "id_", metavar="NAME", help="Name of the batch [default: made from the file].")
-@with_creating_client
+@with_agent_client
 @json_option
 def run(client: TerminalClient, method: str, file: Path, id_: str | None, json: bool) -> None:
     """Run a command once for each line of a file.
 
     The server continues when this command is interrupted. Repeating the command never runs a line twice.
     """
-    # Never use the user's personal token for the file's calls.
-    client.acts_as_user = "never"
     lines = read_lines(file)
     batch_id = id_ or _make_id(method, file, lines)
     if _has_ended(client, batch_id):
         output.print_note(f"the file was run before, as {batch_id}; to run it again, choose another name with --id")
-    batch = _send(client, method, batch_id, lines)
+    reply = _send(client, method, batch_id, lines)
     try:
-        batch = _wait(client, batch)
+        reply = _wait(client, reply)
     except KeyboardInterrupt:
         output.print_note(f"the batch continues; to stop it, run: claudebench coordinate batch cancel {batch_id}")
         raise
+    batch = reply.result
     if json:
-        output.print_json(batch)
+        output.print_json(reply.json)
     else:
         output.print_text(describe(batch))
-        if batch["failed"]:
-            rows = ((lines[failure["index"]].number, describe_failure(failure)) for failure in batch["failed"])
+        if batch.failed:
+            rows = ((lines[failure.index].number, describe_failure(failure)) for failure in batch.failed)
             output.print_table(("line", "error"), rows)
             output.print_note("to run these lines again, correct them in a new file without the others")
-    if batch["itemsFailed"] or batch["state"] != "completed":
+    if batch.items_failed or batch.state != "completed":
         raise Exit(1)
 
 
@@ -148,40 +150,44 @@ def _make_id(method: str, file: Path, lines: list[BatchLine]) -> str:
 
 def _has_ended(client: TerminalClient, batch_id: str) -> bool:
     try:
-        return client.call("batch.get", batchId=batch_id)["state"] in ENDED
+        return client.batches.get(batch_id).state in ENDED
     except NotFound:
         return False
 
 
-def _send(client: TerminalClient, method: str, batch_id: str, lines: list[BatchLine]) -> dict[str, Any]:
+def _send(client: TerminalClient, method: str, batch_id: str, lines: list[BatchLine]) -> CommandReply[Batch]:
     """Upload the lines in as many calls as needed, and return the batch. It starts when the last line arrives."""
-    first = 0
-    for items in _split(lines):
-        batch = client.call(
-            "system.batch.process",
-            timeoutMs=0,
-            batchId=batch_id,
-            method=method,
-            items=items,
-            first=first,
-            total=len(lines),
+
+    def upload(items: list[dict[str, Any]], first: int) -> CommandReply[Batch]:
+        return client.fetch(
+            lambda server: server.system.batch_process(
+                batch_id, timeout_ms=0, method=method, items=items, first=first, total=len(lines)
+            )
         )
-        first += len(items)
-    return dict(batch)
+
+    sent = 0
+    for part in _split(lines):
+        reply = upload(part, first=sent)
+        sent += len(part)
+    return reply
 
 
-def _wait(client: TerminalClient, batch: dict[str, Any]) -> dict[str, Any]:
+def _wait(client: TerminalClient, reply: CommandReply[Batch]) -> CommandReply[Batch]:
     """Wait for the end of a batch, and return it with all failures."""
-    batch_id = batch["batchId"]
+    batch_id = reply.result.batch_id
+
+    def read(failed_after: int | None = None) -> CommandReply[Batch]:
+        return client.fetch(lambda server: server.batches.get(batch_id, failed_after=failed_after))
+
     with output.progress("items") as report:
-        while batch["state"] not in ENDED:
-            report(batch["itemsProcessed"], batch["items"])
+        while reply.result.state not in ENDED:
+            report(reply.result.items_processed, reply.result.items)
             sleep(POLL_EVERY_S)
-            batch = client.call("batch.get", batchId=batch_id)
-    while len(batch["failed"]) < batch["itemsFailed"]:
-        after = batch["failed"][-1]["index"]
-        batch["failed"] += client.call("batch.get", batchId=batch_id, failedAfter=after)["failed"]
-    return batch
+            reply = read()
+    while len(reply.result.failed) < reply.result.items_failed:
+        more = read(failed_after=reply.result.failed[-1].index)
+        reply = replace(reply, json=reply.json | {"failed": reply.json["failed"] + more.json["failed"]})
+    return reply
 
 
 def _split(lines: list[BatchLine]) -> Iterator[list[dict[str, Any]]]:
@@ -209,6 +215,7 @@ add_commands(
         name="list",
         command="batch.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
+        result_type=lambda: results.BatchList,
         help="List the 50 newest batches.",
         example="claudebench coordinate batch list",
         changes=False,
@@ -218,6 +225,7 @@ add_commands(
         name="show",
         command="batch.get",
         request_type=f"{MODEL}:BatchStatusRequest",
+        result_type=lambda: results.Batch,
         help="Show the progress of a batch and the errors of its items.",
         example="claudebench coordinate batch show import-7",
         arguments=("batchId",),
@@ -228,6 +236,7 @@ add_commands(
         name="cancel",
         command="batch.cancel",
         request_type=f"{MODEL}:BatchRequest",
+        result_type=lambda: results.Batch,
         help="Cancel a batch. A few items may still run.",
         example="claudebench coordinate batch cancel import-7",
         arguments=("batchId",),

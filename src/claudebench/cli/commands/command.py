@@ -17,6 +17,7 @@ from claudebench.cli.parsing.options import (
     example,
     idempotency_key_option,
     json_option,
+    with_agent_client,
     with_creating_client,
 )
 from claudebench.cli.parsing.values import OBJECT_METAVAR, parse_object
@@ -62,11 +63,10 @@ def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
     help="Parameters: a JSON object, - to read it from stdin, or key=value; a.b=1 sets a nested value.",
 )
 @idempotency_key_option
-@with_creating_client
+@with_agent_client
 @json_option
 def call(client: TerminalClient, name: str, params: tuple[str, ...], idempotency_key: str | None, json: bool) -> None:
     """Call a command and print its result as JSON."""
-    client.acts_as_user = "never"
     methods = _fetch_methods(client)
     if name not in methods:
         raise UnknownCommand(f"there is no command {name!r}", nearest=nearest(name, methods))
@@ -92,7 +92,7 @@ def _call_command(client: TerminalClient, method: dict[str, Any], params: dict[s
 
 
 def _fetch_methods(client: TerminalClient) -> dict[str, dict[str, Any]]:
-    return {method["name"]: method for method in client.call("rpc.discover")["methods"]}
+    return {method["name"]: method for method in client.rpc.discover().methods}
 
 
 def _is_text(schema: dict[str, Any]) -> bool:

@@ -12,12 +12,24 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.options import example, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
 from claudebench.errors import TimedOut, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import (
+        ConsumerGroupLags,
+        DeadLetterListResult,
+        DeadLetterView,
+        Event,
+        EventListResult,
+        EventSearchResult,
+        EventWaitResult,
+        GroupLag,
+        PartitionLag,
+    )
 
 MODEL = "claudebench.core.domains.events.model"
 EVENT_COLUMNS = ("position", "time", "type", "subject", "actor", "payload")
@@ -32,89 +44,90 @@ READERS = {
 }
 
 
-def print_events(answer: dict[str, Any]) -> None:
-    if trimmed := answer.get("trimmed"):
+def print_events(answer: EventListResult) -> None:
+    if trimmed := answer.trimmed:
         output.print_note(f"the log was trimmed: events up to {trimmed} are no longer available")
-    if lost := answer.get("lost"):
+    if lost := answer.lost:
         output.print_note(f"the store has lost the event at this position; the last event before it is {lost}")
-    output.print_table(EVENT_COLUMNS, map(event_row, answer["events"]))
-    if answer["hasMore"]:
-        output.print_note(f"there may be more; continue with --all or --after {answer['nextAfter']}")
+    output.print_table(EVENT_COLUMNS, map(event_row, answer.events))
+    if answer.has_more:
+        output.print_note(f"there may be more; continue with --all or --after {answer.next_after}")
 
 
-def print_found_events(answer: dict[str, Any]) -> None:
-    output.print_table(EVENT_COLUMNS, map(event_row, answer["events"]))
-    if answer["hasMore"]:
-        output.print_note(f"there may be older ones; continue with --all or --before {answer['nextBefore']}")
+def print_found_events(answer: EventSearchResult) -> None:
+    output.print_table(EVENT_COLUMNS, map(event_row, answer.events))
+    if answer.has_more:
+        output.print_note(f"there may be older ones; continue with --all or --before {answer.next_before}")
 
 
-def print_dead_letters(answer: dict[str, Any]) -> None:
-    output.print_table(DEAD_LETTER_COLUMNS, map(_dead_letter_row, answer["deadLetters"]))
-    if answer["hasMore"]:
-        output.print_note(f"there may be more; continue with --all or --after {answer['nextAfter']!r}")
+def print_dead_letters(answer: DeadLetterListResult) -> None:
+    output.print_table(DEAD_LETTER_COLUMNS, map(_dead_letter_row, answer.dead_letters))
+    if answer.has_more:
+        output.print_note(f"there may be more; continue with --all or --after {answer.next_after!r}")
 
 
-def _dead_letter_row(dead_letter: dict[str, Any]) -> tuple[Any, ...]:
-    event = dead_letter["event"]
+def _dead_letter_row(dead_letter: DeadLetterView) -> tuple[Any, ...]:
+    event = dead_letter.event
     return (
-        dead_letter["group"],
-        dead_letter["id"],
-        dead_letter["deadLetteredAt"],
-        event["type"],
-        event["subject"],
-        dead_letter["attempts"],
-        dead_letter["error"],
+        dead_letter.group,
+        dead_letter.id,
+        dead_letter.dead_lettered_at,
+        event.type,
+        event.subject,
+        dead_letter.attempts,
+        dead_letter.error,
     )
 
 
-def print_group_lag(answer: dict[str, Any]) -> None:
+def print_group_lag(answer: ConsumerGroupLags) -> None:
     """Print how far each partition of each consumer group is behind, and notes on dead letters and lost events."""
     output.print_table(
-        LAG_COLUMNS, (_lag_row(group, partition) for group in answer["groups"] for partition in group["partitions"])
+        LAG_COLUMNS, (_lag_row(group, partition) for group in answer.groups for partition in group.partitions)
     )
-    for group in answer["groups"]:
-        if group["deadLetters"] or group["retrying"]:
+    for group in answer.groups:
+        if group.dead_letters or group.retrying:
             output.print_note(
-                f"{group['group']}: {group['deadLetters']} dead letters, {group['retrying']} events waiting for a retry"
+                f"{group.group}: {group.dead_letters} dead letters, {group.retrying} events waiting for a retry"
             )
-        if any("gap" in partition for partition in group["partitions"]):
+        if any(partition.gap for partition in group.partitions):
             output.print_note(
-                f"{group['group']}: events were lost before they were delivered; handle the loss, then run "
-                f"claudebench event group resolve-gaps {group['group']}"
+                f"{group.group}: events were lost before they were delivered; handle the loss, then run "
+                f"claudebench event group resolve-gaps {group.group}"
             )
-    trimmed = f" and was trimmed up to {answer['trimmed']}" if answer["trimmed"] else ""
-    output.print_note(f"the log ends at {answer['logEnd'] or '0-0 (empty)'}{trimmed}")
+    trimmed = f" and was trimmed up to {answer.trimmed}" if answer.trimmed else ""
+    output.print_note(f"the log ends at {answer.log_end or '0-0 (empty)'}{trimmed}")
 
 
-def print_readers(answer: dict[str, Any]) -> None:
+def print_readers(answer: EventWaitResult) -> None:
     """Print whether all readers of the event log have reached a position, or which ones are behind."""
-    position = answer["position"] or "0-0 (empty)"
-    if answer["passed"]:
+    position = answer.position or "0-0 (empty)"
+    if answer.passed:
         output.print_text(f"everything that reads the event log has passed {position}")
         return
     output.print_text(f"behind {position}:")
-    for reader in answer["behind"]:
-        template = READERS.get(reader["kind"], "{kind} {name}")
-        output.print_text(f"  {template.format(**reader)}")
+    for reader in answer.behind:
+        template = READERS.get(reader.kind, "{kind} {name}")
+        output.print_text(f"  {template.format(kind=reader.kind, name=reader.name)}")
 
 
-def _lag_row(group: dict[str, Any], partition: dict[str, Any]) -> tuple[Any, ...]:
+def _lag_row(group: GroupLag, partition: PartitionLag) -> tuple[Any, ...]:
     """Return the table row that shows how far a consumer group is behind in one partition."""
-    behind = f"{'' if group['behindExact'] else 'at least '}{partition['behind']}"
+    behind = f"{'' if group.behind_exact else 'at least '}{partition.behind}"
     return (
-        group["group"],
-        partition["partition"],
-        partition["position"],
-        partition.get("holder"),
-        partition["fence"],
+        group.group,
+        partition.partition,
+        partition.position,
+        partition.holder,
+        partition.fence,
         behind,
-        partition["behindMs"],
-        partition.get("gap"),
+        partition.behind_ms,
+        partition.gap,
     )
 
 
-def event_row(event: dict[str, Any]) -> tuple[Any, ...]:
-    return event["id"], event["time"], event["type"], event["subject"], describe_caller(event), event["payload"]
+def event_row(event: Event) -> tuple[Any, ...]:
+    by = describe_caller(event.actor, event.member, event.machine)
+    return event.id, event.time, event.type, event.subject, by, event.payload
 
 
 app = create_group("event", "claudebench event tail")
@@ -125,6 +138,7 @@ add_commands(
         name="list",
         command="event.list",
         request_type=f"{MODEL}:EventList",
+        result_type=lambda: results.EventListResult,
         help="List events, oldest first.",
         example="claudebench event list --types 'task.*' --subject t-1",
         changes=False,
@@ -135,6 +149,7 @@ add_commands(
         name="search",
         command="event.search",
         request_type=f"{MODEL}:EventSearchRequest",
+        result_type=lambda: results.EventSearchResult,
         help="Search events by text, type, subject and actor, newest first.",
         example="claudebench event search --text 'npm publish' --types hook.decided",
         changes=False,
@@ -153,6 +168,7 @@ add_commands(
         name="lag",
         command="event.lag",
         request_type=f"{MODEL}:EventLag",
+        result_type=lambda: results.ConsumerGroupLags,
         help="Show the position and lag of each consumer group.",
         example="claudebench event lag",
         changes=False,
@@ -162,11 +178,12 @@ add_commands(
         name="wait",
         command="event.wait",
         request_type="claudebench.core.domains.events.wait:EventWaitRequest",
+        result_type=lambda: results.EventWaitResult,
         help="Wait until the record, the audit and all consumers are up to date. Exits with 1 if they are not in time.",
         example="claudebench event wait --timeout 30s",
         changes=False,
         show=print_readers,
-        is_failure=lambda answer: not answer["passed"],
+        is_failure=lambda answer: not answer.passed,
     ),
 )
 
@@ -187,6 +204,7 @@ add_commands(
         name="list",
         command="event.dead.list",
         request_type=f"{MODEL}:DeadLetterListRequest",
+        result_type=lambda: results.DeadLetterListResult,
         help="List dead letters by consumer group, oldest first.",
         example="claudebench event dead list --group notify",
         changes=False,
@@ -239,13 +257,15 @@ add_commands(
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def tail(client: TerminalClient, after: str | None, types: tuple[str, ...], count: int | None, as_json: bool) -> None:
     """Print new events until interrupted."""
+    from msgspec import convert
+
     patterns = [pattern for option_value in types for pattern in option_value.split(",")]
     try:
         for number, event in enumerate(follow_events(client, after, patterns), 1):
             if as_json:
                 output.print_json(event)
             else:
-                output.print_rows([event_row(event)])
+                output.print_rows([event_row(convert(event, results.Event))])
             if number == count:
                 return
     except KeyboardInterrupt:
@@ -253,7 +273,7 @@ def tail(client: TerminalClient, after: str | None, types: tuple[str, ...], coun
 
 
 def follow_events(client: TerminalClient, after: str | None, types: list[str]) -> Iterator[dict[str, Any]]:
-    """Yield events forever, and resume from the last position after a lost connection.
+    """Yield the JSON of events forever, and resume from the last position after a lost connection.
 
     They start after the position `after`. With '' they start at the beginning of the log, and with None at its end.
     """
@@ -268,7 +288,7 @@ def follow_events(client: TerminalClient, after: str | None, types: list[str]) -
                 if "id" in message:
                     position = message["id"]
                     # Any web server can reply with 200. A position shows that this one is worth reconnecting to.
-                    client.is_following = True
+                    client.follow()
                 kind = message.get("event", "")
                 if kind == "lagged":  # this reader fell behind, so it must reconnect
                     break

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
+
+if TYPE_CHECKING:
+    from claudebench.client.generated.types import LockList
 
 MODEL = "claudebench.core.domains.coordination.locks"
 
 
-def print_locks(answer: dict[str, Any]) -> None:
-    rows = ((lock["name"], lock["holder"], f"{lock['leaseMs'] / 1000:.0f} s") for lock in answer["locks"])
+def print_locks(answer: LockList) -> None:
+    rows = ((lock.name, lock.holder, f"{lock.lease_ms / 1000:.0f} s") for lock in answer.locks)
     output.print_table(("lock", "holder", "lease ends in"), rows)
-    if answer["total"] > len(answer["locks"]):
-        output.print_note(f"{answer['total']} locks are held; these are {len(answer['locks'])} of them")
+    if answer.total > len(answer.locks):
+        output.print_note(f"{answer.total} locks are held; these are {len(answer.locks)} of them")
 
 
 app = create_group("lock", "claudebench coordinate lock run deploy -- ./deploy.sh")
@@ -26,6 +30,7 @@ add_commands(
         name="list",
         command="lock.list",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
+        result_type=lambda: results.LockList,
         help="Show the held locks and their holders.",
         example="claudebench coordinate lock list",
         changes=False,
@@ -35,6 +40,7 @@ add_commands(
         name="release",
         command="lock.release",
         request_type=f"{MODEL}:LockRequest",
+        result_type=lambda: results.LockState,
         help="Release a lock on behalf of its holder. The holder's command is stopped.",
         example="claudebench coordinate lock release deploy build-1-4711",
         arguments=("name", "instanceId"),

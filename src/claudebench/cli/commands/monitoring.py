@@ -94,22 +94,22 @@ def grafana() -> None:
 @json_option
 def scripts(client: TerminalClient, json: bool) -> None:
     """List the Lua scripts and their latencies on all servers."""
-    metrics = client.call("system.metrics", scope="fleet")
-    scripts = metrics["scripts"]
-    missing = metrics["fleet"]["missing"]
+    reply = client.fetch(lambda server: server.system.metrics(scope="fleet"))
+    scripts = reply.result.scripts
+    missing = reply.result.fleet.missing if reply.result.fleet else []
     if missing:
         output.print_note(f"without the calls of {len(missing)} servers that did not reply: {', '.join(missing)}")
     if json:
-        output.print_json(scripts)
+        output.print_json([script.json for script in reply.items(lambda metrics: metrics.scripts)])
         return
     rows = (
         (
-            script["script"],
-            script.get("replaces"),
-            script["sha"][:12],
-            script["calls"],
-            script.get("p50Ms"),
-            script.get("p99Ms"),
+            script.script,
+            script.replaces,
+            script.sha[:12],
+            script.calls,
+            script.p50_ms,
+            script.p99_ms,
         )
         for script in scripts
     )

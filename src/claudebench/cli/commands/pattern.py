@@ -13,12 +13,21 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import complete_from, example, idempotency_key_option, json_option, server_options
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import (
+        ComponentStatus,
+        ComponentStatuses,
+        PatternShare,
+        PatternShares,
+        SwitchStep,
+        SwitchSteps,
+    )
 
 MODEL = "claudebench.core.domains.system.model"
 EXIT_ROLLED_BACK = 1
@@ -32,84 +41,84 @@ BAR_WIDTH = 25
 SHARE_COLUMNS = ("commands", "share", "2025 assessment")
 
 
-def print_components(answer: dict[str, Any]) -> None:
+def print_components(answer: ComponentStatuses) -> None:
     """Print the components, one line for each server process."""
     output.print_table(
-        COMPONENT_COLUMNS, (row for component in answer["components"] for row in _component_rows(component))
+        COMPONENT_COLUMNS, (row for component in answer.components for row in _component_rows(component))
     )
-    for component in answer["components"]:
-        if "target" in component:
+    for component in answer.components:
+        if component.target:
             output.print_note(switchover_progress(component))
-        elif "reason" in component:
-            reason = output.format_cell(component["reason"])
-            output.print_note(f"{component['component']}: the last switchover was rolled back: {reason}")
+        elif component.reason:
+            reason = output.format_cell(component.reason)
+            output.print_note(f"{component.component}: the last switchover was rolled back: {reason}")
 
 
-def _component_rows(component: dict[str, Any]) -> Iterator[tuple[Any, ...]]:
+def _component_rows(component: ComponentStatus) -> Iterator[tuple[Any, ...]]:
     """Yield a row for each server process (`member`) that runs a component, or one padded row if there is none."""
-    head = component["component"], component["strategy"], component["epoch"], component["phase"]
-    for member in component["members"]:
-        yield *head, member["process"], member["state"], member["epoch"], member["leaseUntil"], member.get("error")
-    if not component["members"]:
+    head = component.component, component.strategy, component.epoch, component.phase
+    for member in component.members:
+        yield *head, member.process, member.state, member.epoch, member.lease_until, member.error
+    if not component.members:
         empty_cells = [None] * (len(COMPONENT_COLUMNS) - len(head))
         yield *head, *empty_cells
 
 
-def switchover_progress(component: dict[str, Any]) -> str:
+def switchover_progress(component: ComponentStatus) -> str:
     """Return the state of a switchover on one line.
 
     A process counts as ready if it has reached the component's current epoch, in the state that the phase requires. A
     component without a `target` strategy is not switching.
     """
-    members = component["members"]
-    phase = component["phase"]
-    if "target" not in component:
-        return f"{component['component']}: {component['strategy']} on {len(members)} processes"
+    members = component.members
+    phase = component.phase
+    if not component.target:
+        return f"{component.component}: {component.strategy} on {len(members)} processes"
     state = "stopped" if phase in STOPPED_PHASES else "running"
-    ready = sum(1 for member in members if member["state"] == state and member["epoch"] == component["epoch"])
-    change = f"{component.get('former', component['strategy'])} -> {component['target']}"
-    coordinator = f", coordinated by {component['leader']}" if "leader" in component else ", no coordinator"
+    ready = sum(1 for member in members if member.state == state and member.epoch == component.epoch)
+    change = f"{component.former or component.strategy} -> {component.target}"
+    coordinator = f", coordinated by {component.leader}" if component.leader else ", no coordinator"
     return output.format_cell(
-        f"{component['component']}: {change}: {phase}, {ready} of {len(members)} processes {state}{coordinator}"
+        f"{component.component}: {change}: {phase}, {ready} of {len(members)} processes {state}{coordinator}"
     )
 
 
-def print_switchover_steps(answer: dict[str, Any]) -> None:
-    if trimmed := answer.get("trimmed"):
+def print_switchover_steps(answer: SwitchSteps) -> None:
+    if trimmed := answer.trimmed:
         output.print_note(f"the log was trimmed: events up to {trimmed} are no longer available")
-    output.print_table(SWITCHOVER_COLUMNS, map(_step_row, answer["steps"]))
-    if answer["hasMore"]:
-        output.print_note(f"there may be more; continue with --all or --after {answer['nextAfter']}")
+    output.print_table(SWITCHOVER_COLUMNS, map(_step_row, answer.steps))
+    if answer.has_more:
+        output.print_note(f"there may be more; continue with --all or --after {answer.next_after}")
 
 
-def _step_row(step: dict[str, Any]) -> tuple[Any, ...]:
-    fields = (step[name] for name in ("id", "time", "component", "step", "from", "to", "epoch"))
-    return *fields, step.get("actor") or step.get("role"), step.get("reason")
+def _step_row(step: SwitchStep) -> tuple[Any, ...]:
+    fields = step.id, step.time, step.component, step.step, step.from_, step.to, step.epoch
+    return *fields, step.actor or step.role, step.reason
 
 
-def print_pattern_shares(answer: dict[str, Any]) -> None:
+def print_pattern_shares(answer: PatternShares) -> None:
     """Print the share of commands for each label, with bars on a terminal."""
     bars = sys.stdout.isatty()
-    for label, shares in answer.items():
+    for label, shares in (("patterns", answer.patterns), ("consistency", answer.consistency)):
         columns = [label, *SHARE_COLUMNS]
         if bars:
             columns.append("actual (top), assessment (bottom)")
         output.print_table(columns, (row for share in shares for row in _share_rows(share, bars=bars)))
 
 
-def _share_rows(share: dict[str, Any], *, bars: bool) -> Iterator[tuple[Any, ...]]:
+def _share_rows(share: PatternShare, *, bars: bool) -> Iterator[tuple[Any, ...]]:
     """Yield a label's table row. With `bars`, a second row holds the bar for the 2025 assessment's share."""
-    assessed = share.get("assessmentShare")
-    name = share.get("assessmentLabel")
+    assessed = share.assessment_share
+    name = share.assessment_label
     assessment = ""
     if assessed is not None:
         assessment = f"{assessed:.0%} {name}" if name else f"{assessed:.0%}"
-    label = f"{share['letter']} {share['label']}" if "letter" in share else share["label"]
-    row = label, share["commands"], f"{share['share']:.0%}", assessment
+    label = f"{share.letter} {share.label}" if share.letter else share.label
+    row = label, share.commands, f"{share.share:.0%}", assessment
     if not bars:
         yield row
         return
-    yield *row, "\u2588" * round(share["share"] * BAR_WIDTH)
+    yield *row, "\u2588" * round(share.share * BAR_WIDTH)
     if assessed is not None:
         yield "", "", "", "", "\u2591" * round(assessed * BAR_WIDTH)
 
@@ -122,6 +131,7 @@ add_commands(
         name="show",
         command="pattern.get",
         request_type=f"{MODEL}:PatternShow",
+        result_type=lambda: results.ComponentStatuses,
         help="Show the strategy of each component. Includes each server process and the progress of a switchover.",
         example="claudebench server pattern show",
         changes=False,
@@ -131,6 +141,7 @@ add_commands(
         name="history",
         command="pattern.history",
         request_type=f"{MODEL}:PatternHistory",
+        result_type=lambda: results.SwitchSteps,
         help="List the steps of past switchovers, oldest first.",
         example="claudebench server pattern history --component events",
         changes=False,
@@ -141,6 +152,7 @@ add_commands(
         name="shares",
         command="pattern.shares",
         request_type="claudebench.core.rpc.empty_request:EmptyRequest",
+        result_type=lambda: results.PatternShares,
         help="Count the commands of each pattern and consistency. Compares them with the 2025 assessment.",
         example="claudebench server pattern shares",
         changes=False,
@@ -164,26 +176,30 @@ add_commands(
 @idempotency_key_option
 @server_options
 @json_option
-def switch(component: str, to: str, timeout_ms: int, idempotency_key: str | None, json: bool, **server: Any) -> None:
+def switch(component: str, to: Any, timeout_ms: int, idempotency_key: str | None, json: bool, **server: Any) -> None:
     """Switch the strategy of a component while it runs.
 
     Needs the operator token. Exits with 1 if the switchover was rolled back.
     """
-    # `server` holds the connection options, such as --url and --workspace.
+    # `server` holds the connection options, such as --url and --workspace. The server checks `to`.
     from claudebench.cli.client import connect
 
     client = connect(**server, may_create=True, timeout_s=timeout_ms / 1000 + ROLLBACK_WITHIN_S)
-    metadata = {} if idempotency_key is None else {"idempotencyKey": idempotency_key}
     with ThreadPoolExecutor(1) as pool:
-        reply = pool.submit(client.call, "pattern.switch", metadata, component=component, to=to, timeoutMs=timeout_ms)
+        call = pool.submit(
+            lambda: client.fetch(
+                lambda commands: commands.pattern.switch(component, to, timeout_ms=timeout_ms),
+                idempotency_key=idempotency_key,
+            )
+        )
         if sys.stderr.isatty():
-            _report_progress(connect(**server, may_create=True), component, lambda: wait((reply,), POLL_EVERY_S).done)
-        result = reply.result()
+            _report_progress(connect(**server, may_create=True), component, lambda: wait((call,), POLL_EVERY_S).done)
+        reply = call.result()
     if json:
-        output.print_json(result)
+        output.print_json(reply.json)
     else:
-        output.print_fields(result)
-    if result["outcome"] != "completed":
+        output.print_fields(reply.json)
+    if reply.result.outcome != "completed":
         raise Exit(EXIT_ROLLED_BACK)
 
 
@@ -192,7 +208,7 @@ def _report_progress(client: TerminalClient, component: str, is_done: Callable[[
     printed = ""
     while not is_done():
         try:
-            (snapshot,) = client.call("pattern.get", component=component)["components"]
+            (snapshot,) = client.pattern.get(component=component).components
         except ClaudeBenchError:
             return
         progress = switchover_progress(snapshot)

@@ -4,29 +4,33 @@ from __future__ import annotations
 
 import os
 import re
+from copy import copy
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from claudebench.base.machine.repository import read_start
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
+
+if TYPE_CHECKING:
+    from claudebench.client.generated.types import Schedule, ScheduleDetails, SchedulePage, ScheduleRun
 
 MODEL = "claudebench.core.domains.schedules.model"
-DETAILS = ("upcoming", "history")
 
 
-def print_schedules(answer: dict[str, Any]) -> None:
+def print_schedules(answer: SchedulePage) -> None:
     columns = ("name", "state", "times", "next run (local time)", "last task", "text")
-    output.print_table(columns, map(_schedule_row, answer["schedules"]))
-    for schedule in answer["schedules"]:
+    output.print_table(columns, map(_schedule_row, answer.schedules))
+    for schedule in answer.schedules:
         _print_problem(schedule)
 
 
-def _schedule_row(schedule: dict[str, Any]) -> tuple[Any, ...]:
-    times = f"{schedule['cron']} {schedule['tz']}" if "cron" in schedule else f"every {schedule['every']}"
-    last_task = " ".join(schedule[name] for name in ("lastTask", "lastTaskStatus") if name in schedule)
-    return schedule["name"], schedule["state"], times, _local_time(schedule.get("nextRun")), last_task, schedule["text"]
+def _schedule_row(schedule: Schedule) -> tuple[Any, ...]:
+    times = f"{schedule.cron} {schedule.tz}" if schedule.cron else f"every {schedule.every}"
+    last_task = " ".join(filter(None, (schedule.last_task, schedule.last_task_status)))
+    return schedule.name, schedule.state, times, _local_time(schedule.next_run), last_task, schedule.text
 
 
 def _local_time(time: str | None) -> str:
@@ -34,26 +38,27 @@ def _local_time(time: str | None) -> str:
     return datetime.fromisoformat(time).astimezone().strftime("%a %Y-%m-%d %H:%M:%S") if time else ""
 
 
-def _print_problem(schedule: dict[str, Any]) -> None:
-    if "problem" in schedule:
-        output.print_note(f"the schedule {schedule['name']} cannot run: {schedule['problem']}")
+def _print_problem(schedule: Schedule) -> None:
+    if schedule.problem:
+        output.print_note(f"the schedule {schedule.name} cannot run: {schedule.problem}")
 
 
-def print_schedule(answer: dict[str, Any]) -> None:
-    output.print_fields({name: value for name, value in answer.items() if name not in DETAILS})
-    if answer["upcoming"]:
+def print_schedule(answer: ScheduleDetails) -> None:
+    shown = copy(answer)
+    shown.upcoming = []
+    shown.history = []
+    output.print_fields(output.list_fields(shown))
+    if answer.upcoming:
         output.print_text("\nNext runs (local time)")
-        output.print_rows((_local_time(time),) for time in answer["upcoming"])
-    if answer["history"]:
+        output.print_rows((_local_time(time),) for time in answer.upcoming)
+    if answer.history:
         output.print_text("\nHistory")
-        output.print_table(
-            ("scheduled for (local time)", "outcome", "task", "details"), map(_run_row, answer["history"])
-        )
+        output.print_table(("scheduled for (local time)", "outcome", "task", "details"), map(_run_row, answer.history))
 
 
-def _run_row(run: dict[str, Any]) -> tuple[Any, ...]:
-    details = f"until {_local_time(run['until'])}" if "until" in run else run.get("reason")
-    return _local_time(run.get("scheduledFor", run["at"])), run["outcome"], run.get("taskId"), details
+def _run_row(run: ScheduleRun) -> tuple[Any, ...]:
+    details = f"until {_local_time(run.until)}" if run.until else run.reason
+    return _local_time(run.scheduled_for or run.at), run.outcome, run.task_id, details
 
 
 def find_local_zone() -> str:
@@ -92,6 +97,7 @@ add_commands(
         name="list",
         command="schedule.list",
         request_type=f"{MODEL}:ListSchedules",
+        result_type=lambda: results.SchedulePage,
         help="List schedules with their next run and last task.",
         example="claudebench schedule list",
         changes=False,
@@ -101,6 +107,7 @@ add_commands(
         name="show",
         command="schedule.get",
         request_type=f"{MODEL}:ScheduleNameRequest",
+        result_type=lambda: results.ScheduleDetails,
         help="Show a schedule with its next five runs and its history.",
         example="claudebench schedule show nightly",
         arguments=("name",),

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import re
 import sys
+from copy import copy
 from typing import IO, TYPE_CHECKING, Any
 
 import click
@@ -15,12 +15,26 @@ from claudebench.cli.caller import author_name
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_client, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
 from claudebench.errors import count_noun
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from claudebench.cli.client import TerminalClient
+    from claudebench.cli.task_listing import TaskListing, WorkspaceTask
+    from claudebench.client.generated.types import (
+        FinishedTask,
+        TakenTask,
+        Task,
+        TaskBacklog,
+        TaskClaimResult,
+        TaskExplanation,
+        TaskHistory,
+        TaskProgress,
+        Todo,
+    )
+    from claudebench.client.records.pull_request import PullRequestRecord
 
 CI_NOTES = {
     "none": "no CI result",
@@ -38,8 +52,6 @@ WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}  # in a result f
 QUESTION_STEPS = {"budget": "budget raise {}", "taken over": "task takeover {}", "outsider": "review allow {}"}
 BY_HAND = "Do a task yourself"
 MANAGE = "Add and follow tasks"
-# Matches the instructions for a model at the end of the hints in `agents/domains/sessions/tools.py`.
-MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Continue|If it is a human)\b.*")
 
 
 @click.command("output", epilog=example("claudebench task output t-1 --follow"))
@@ -63,23 +75,24 @@ def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[
     """Yield a task's output piece by piece. With `follow`, keep waiting for more until the task ends."""
     after = ""
     needs_no_output_note = True
-    client.is_following = follow
+    if follow:
+        client.follow()
     while True:
-        page = client.call("task.output", id=id_, after=after)
-        if page.get("trimmed"):
+        page = client.task.output(id_, after=after)
+        if page.trimmed:
             output.print_note("a part of the output was deleted from the event log")
-        if page["text"]:
+        if page.text:
             needs_no_output_note = False
-            yield page["text"]
-        after = page["nextAfter"] or after  # an empty event log has no position
-        if page["hasMore"]:
+            yield page.text
+        after = page.next_after or after  # an empty event log has no position
+        if page.has_more:
             continue
-        if page["ended"] or not follow:
+        if page.ended or not follow:
             return
         if needs_no_output_note and sys.stderr.isatty():
             output.print_note(f"No output yet. To see why: claudebench task why {id_}")
             needs_no_output_note = False
-        client.call("task.wait", id=id_, timeoutMs=FOLLOW_MS)  # returns earlier when the task ends
+        client.task.wait(id_, timeout_ms=FOLLOW_MS)  # returns earlier when the task ends
 
 
 class FileOrUrl(click.File):
@@ -114,13 +127,14 @@ def import_list(client: TerminalClient, file: IO[str] | str, as_json: bool) -> N
 
         import_from_url(client, file, as_json=as_json)
         return
-    answer = client.call("task.import", markdown=file.read())
+    reply = client.fetch(lambda server: server.task.import_(file.read()))
     if as_json:
-        output.print_json(answer)
+        output.print_json(reply.json)
         return
-    states = [list_item["state"] for list_item in answer["items"]]
+    answer = reply.result
+    states = [list_item.state for list_item in answer.items]
     waiting = states.count("waiting")
-    new_ids = [list_item["id"] for list_item in answer["items"] if list_item["state"] in ("new", "waiting")]
+    new_ids = [list_item.id for list_item in answer.items if list_item.state in ("new", "waiting")]
     new = len(new_ids)
     text = count_noun(new, "task")
     if new_ids:
@@ -130,16 +144,12 @@ def import_list(client: TerminalClient, file: IO[str] | str, as_json: bool) -> N
     if new < len(states):
         text += f"; {len(states) - new} imported before and left unchanged"
     output.print_text(text)
-    for list_item in answer["items"]:
-        if list_item["state"] in ("gone", "cancelled", "failed"):
-            step = (
-                "change its text" if list_item["state"] == "gone" else f"run: claudebench task retry {list_item['id']}"
-            )
-            output.print_note(
-                f"line {list_item['line']}: {list_item['id']} is {list_item['state']}. To have it done, {step}"
-            )
-    if answer["skipped"]:
-        output.print_note(f"no checkbox, so not a task: line {', '.join(map(str, answer['skipped']))}")
+    for list_item in answer.items:
+        if list_item.state in ("gone", "cancelled", "failed"):
+            step = "change its text" if list_item.state == "gone" else f"run: claudebench task retry {list_item.id}"
+            output.print_note(f"line {list_item.line}: {list_item.id} is {list_item.state}. To have it done, {step}")
+    if answer.skipped:
+        output.print_note(f"no checkbox, so not a task: line {', '.join(map(str, answer.skipped))}")
     if not states:
         output.print_note("the file has no open item, such as: - [ ] Fix the login")
 
@@ -158,6 +168,8 @@ def take_over(client: TerminalClient, id_: str, message: str, **actions: bool) -
     Afterwards you submit the work to the merge queue, or hand the task back. Until then no agent works on it, even if
     you close the terminal. Repeat the command to continue.
     """
+    from msgspec import convert
+
     from claudebench.cli import takeover
 
     if sum(actions.values()) > 1:
@@ -169,215 +181,222 @@ def take_over(client: TerminalClient, id_: str, message: str, **actions: bool) -
         takeover.hand_back(client, task_id, message)
         return 0
     if actions["done_elsewhere"]:
-        _print_kept_work(takeover.complete_without_work(client, task_id, message))
+        _print_kept_work(convert(takeover.complete_without_work(client, task_id, message), results.Task))
         return 0
     return takeover.take_over(client, task_id, shell=actions["shell"], submit=actions["submit"], message=message)
 
 
-def print_cancelled(task: dict[str, Any]) -> None:
+def print_cancelled(task: Task) -> None:
     print_task(task)
     _print_kept_work(task)
 
 
-def _print_kept_work(task: dict[str, Any]) -> None:
-    worktree = task["metadata"].get("worktree")
+def _print_kept_work(task: Task) -> None:
+    worktree = task.metadata.get("worktree")
     if isinstance(worktree, dict) and "path" in worktree:
         path = output.format_cell(worktree["path"])
         output.print_note(f"Any work in {path} is kept, but does not land.")
-        output.print_note(f"To reopen the task with it: claudebench task takeover {task['id']}")
+        output.print_note(f"To reopen the task with it: claudebench task takeover {task.id}")
 
 
-def print_tasks(answer: dict[str, Any]) -> None:
+def _listing_type() -> type[TaskListing]:
+    from claudebench.cli.task_listing import TaskListing
+
+    return TaskListing
+
+
+def print_tasks(answer: TaskListing) -> None:
     """Print a page of `task list`, how to get the next page, and the progress of the agents' own todo lists."""
     from claudebench.base.identity import OWNER
 
-    extra_columns = [name for name in ("workspace", "member") if any(name in task for task in answer["tasks"])]
-    rows = []
-    for task in answer["tasks"]:
-        extra_cells = [task.get(name, OWNER) for name in extra_columns]  # the server owner's tasks name no member
-        rows.append((*extra_cells, *_task_row(task)))
+    extra_columns: dict[str, Callable[[WorkspaceTask], str | None]] = {}
+    if any(task.workspace for task in answer.tasks):
+        extra_columns["workspace"] = lambda task: task.workspace
+    if any(task.member for task in answer.tasks):
+        extra_columns["member"] = lambda task: task.member or OWNER  # the server owner's tasks name no member
+    rows = [(*(cell(task) for cell in extra_columns.values()), *_task_row(task)) for task in answer.tasks]
     output.print_table((*extra_columns, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
-    if answer.get("hasMore"):
-        least = "" if answer["totalCountExact"] else "at least "
-        shown = len(answer["tasks"])
-        next_page = f"--cursor {answer['nextCursor']}"
+    if answer.has_more:
+        least = "" if answer.total_count_exact else "at least "
+        shown = len(answer.tasks)
+        next_page = f"--cursor {answer.next_cursor}"
         output.print_note(
-            f"{shown} of {least}{answer['totalCount']} tasks; continue with a higher --limit or {next_page}"
+            f"{shown} of {least}{answer.total_count} tasks; continue with a higher --limit or {next_page}"
         )
-    for todo_list in answer.get("todoLists", ()):
-        output.print_note(f"{todo_list['instanceId']} has todos of its own: {_describe_todos(todo_list['todos'])}")
+    for todo_list in answer.todo_lists:
+        output.print_note(f"{todo_list.instance_id} has todos of its own: {_describe_todos(todo_list.todos)}")
 
 
-def _describe_todos(todos: list[dict[str, str]]) -> str:
-    done = sum(1 for todo in todos if todo["status"] == "completed")
+def _describe_todos(todos: list[Todo]) -> str:
+    done = sum(1 for todo in todos if todo.status == "completed")
     text = f"{done} of {len(todos)} completed"
     for todo in todos:
-        if todo["status"] == "in_progress":
-            return f"{text}, now: {todo['content']}"
+        if todo.status == "in_progress":
+            return f"{text}, now: {todo.content}"
     return text
 
 
-def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
-    attempts = f"{task['attempts']}/{task['maxAttempts']}"
-    return task["id"], _status(task), task["priority"], task.get("assignedTo"), attempts, task["text"]
+def _task_row(task: Task) -> tuple[Any, ...]:
+    attempts = f"{task.attempts}/{task.max_attempts}"
+    return task.id, _status(task), task.priority, task.assigned_to, attempts, task.text
 
 
-def _status(task: dict[str, Any]) -> str:
+def _status(task: Task) -> str:
     """Return a task's status for the list, including what a pending task is waiting for."""
-    if "question" in task:
-        return "pending, taken over" if task["question"]["kind"] == "taken over" else "pending, asks you"
-    if "runAt" in task:
-        return f"pending until {task['runAt']}"
-    if task["status"] == "completed" and _read_work(task).get("check") == "unchecked":
+    if task.question:
+        return "pending, taken over" if task.question.kind == "taken over" else "pending, asks you"
+    if task.run_at:
+        return f"pending until {task.run_at}"
+    if task.status == "completed" and _read_work(task).get("check") == "unchecked":
         return "completed, unchecked"
-    if task["status"] != "pending" or "waitsFor" not in task:
-        return str(task["status"])
-    names = task.get("openDependencies", [])[:NAMED_DEPENDENCIES]
-    others = task["waitsFor"] - len(names)
+    if task.status != "pending" or task.waits_for is None:
+        return task.status
+    names = (task.open_dependencies or [])[:NAMED_DEPENDENCIES]
+    others = task.waits_for - len(names)
     if others:
         names.append(f"{others} more")
-    relation = "blocked by" if task.get("blocked") else "waits for"
+    relation = "blocked by" if task.blocked else "waits for"
     return f"pending, {relation} {', '.join(names)}"
 
 
-def _read_work(task: dict[str, Any]) -> dict[str, Any]:
+def _read_work(task: Task) -> dict[str, Any]:
     """Return the task's result if it has the shape that agents and the merge queue write, or else {}."""
-    result = task.get("result")  # can be any JSON
+    result = task.result  # can be any JSON
     if isinstance(result, dict) and "summary" in result and result.keys() <= WORK_FIELDS:
         return result
     return {}
 
 
-def print_claimed(answer: dict[str, Any]) -> None:
-    if not answer["claimed"]:
+def print_claimed(answer: TaskClaimResult) -> None:
+    if not answer.claimed:
         output.print_note("no task is available for this worker")
         return
-    deadline = answer["deadline"]
-    rows = ((task["id"], task["epoch"], task["priority"], deadline, task["text"]) for task in answer["tasks"])
+    deadline = answer.deadline
+    rows = ((task.id, task.epoch, task.priority, deadline, task.text) for task in answer.tasks)
     output.print_table(("id", "epoch", "priority", "deadline", "text"), rows)
 
 
-def describe_created(task: dict[str, Any], workspace: str) -> str:
+def describe_created(task: Task, workspace: str) -> str:
     """Return the confirmation for a new task, and how to get it done. Tasks with a type go to workers, not agents."""
-    created = f"Created {task['id']} in {workspace}." if workspace else f"Created {task['id']}."
-    if "type" in task:
-        return f"{created} A worker with the function {task['type']} takes it."
-    if "agent" in task:
-        return f"{created} To have {task['agent']} do it, type `claudebench work`."
+    created = f"Created {task.id} in {workspace}." if workspace else f"Created {task.id}."
+    if task.type:
+        return f"{created} A worker with the function {task.type} takes it."
+    if task.agent:
+        return f"{created} To have {task.agent} do it, type `claudebench work`."
     return f'{created} To have it done, type `claudebench work`, or write to an agent: "take the next task"'
 
 
-def print_task(task: dict[str, Any]) -> None:
+def print_task(task: Task) -> None:
     """Print the fields of a task, and below them its description and its comments."""
     output.print_fields(_task_fields(task))
-    if "description" in task:
-        output.print_text(f"\n{task['description']}")
+    if task.description:
+        output.print_text(f"\n{task.description}")
     if work := _read_work(task):
         output.print_text(f"\nSummary:\n{work['summary']}")
-    for comment in task.get("comments", ()):
-        delivery = describe_delivery(comment.get("delivered"))
-        output.print_text(f"\n{comment['by']}, {comment['at']}{delivery}:\n{comment['text']}")
-    if task["status"] == "pending" and sys.stdout.isatty():
-        output.print_note(f"To see why it does not run: claudebench task why {task['id']}")
+    for comment in task.comments or ():
+        delivery = describe_delivery(comment.delivered)
+        output.print_text(f"\n{comment.by}, {comment.at}{delivery}:\n{comment.text}")
+    if task.status == "pending" and sys.stdout.isatty():
+        output.print_note(f"To see why it does not run: claudebench task why {task.id}")
 
 
-def _task_fields(task: dict[str, Any]) -> dict[str, Any]:
+def _task_fields(task: Task) -> dict[str, Any]:
     """Return the one-line fields of `task get`. Long values are left out, or replaced by a command that shows them."""
-    fields = {name: value for name, value in task.items() if name not in ("description", "comments")}
-    if task["status"] == "cancelled":
-        reason = fields.pop("error", None)
-        if reason != "cancelled":  # the default reason adds nothing
-            fields["reason"] = reason
-    if "progress" in task:
-        fields["progress"] = _describe_progress(task["progress"])
+    shown = copy(task)
+    shown.description = None
+    shown.comments = None
+    shown.metadata = dict(task.metadata)
+    added = {}
+    if task.status == "cancelled":
+        shown.error = None
+        if task.error != "cancelled":  # the default reason adds nothing
+            added["reason"] = task.error
     if work := _read_work(task):
-        fields |= work
-        del fields["result"]
-        del fields["summary"]  # printed below the fields
-    fields["metadata"] = dict(task["metadata"])
-    if "agent" in task["metadata"]:
-        label = "runsWith" if task["status"] == "in_progress" else "ranWith"
-        fields[label] = fields["metadata"].pop("agent")
-    if question := task.get("question"):  # its text is among the comments
-        step = QUESTION_STEPS.get(question["kind"], "task answer {} TEXT").format(task["id"])
-        fields["question"] = f"{question['kind']} of {question['by']}; claudebench {step}"
-    return fields
+        shown.result = None
+        added |= {name: value for name, value in work.items() if name != "summary"}  # it is printed below the fields
+    if "agent" in task.metadata:
+        label = "runsWith" if task.status == "in_progress" else "ranWith"
+        added[label] = shown.metadata.pop("agent")
+    if task.progress:
+        added["progress"] = _describe_progress(task.progress)
+    if question := task.question:  # its text is among the comments
+        step = QUESTION_STEPS.get(question.kind, "task answer {} TEXT").format(task.id)
+        added["question"] = f"{question.kind} of {question.by}; claudebench {step}"
+    return output.list_fields(shown) | added
 
 
-def _describe_progress(progress: dict[str, Any]) -> str:
-    share = f"{progress['share']:.0%}" if "share" in progress else ""
-    return ", ".join(filter(None, (share, progress.get("message"), f"at {progress['at']}")))
+def _describe_progress(progress: TaskProgress) -> str:
+    share = f"{progress.share:.0%}" if progress.share is not None else ""
+    return ", ".join(filter(None, (share, progress.message, f"at {progress.at}")))
 
 
-def print_backlog(backlog: dict[str, Any]) -> None:
-    output.print_fields(backlog)
-    if backlog["unserved"] and sys.stdout.isatty():
+def print_backlog(backlog: TaskBacklog) -> None:
+    output.print_fields(output.list_fields(backlog))
+    if backlog.unserved and sys.stdout.isatty():
         output.print_note("No live instance can take the unserved tasks. To see why: claudebench task why ID")
 
 
-def _describe_pull_request(pull: dict[str, Any]) -> str:
+def _describe_pull_request(pull: PullRequestRecord) -> str:
     """Return a text such as `https://github.com/acme/shop/pull/40 (open, CI passed, approved)`."""
-    if pull["state"] == "unopened":
-        cause = "`claudebench work --pull-requests` opens it" if pull.get("isReady") else "its work is not finished"
-        return f"not opened yet ({pull.get('reason', cause)})"
-    notes = [pull["state"]]
-    if pull["state"] == "open":
-        notes += [CI_NOTES[pull.get("ci", "none")], "approved" if pull.get("isApproved") else "", pull.get("reason")]
-    return f"{pull.get('url', 'never opened')} ({', '.join(filter(None, notes))})"
+    from claudebench.client.records.pull_request import PullRequestState
+
+    if pull.state is PullRequestState.UNOPENED:
+        cause = "`claudebench work --pull-requests` opens it" if pull.is_ready else "its work is not finished"
+        return f"not opened yet ({pull.reason or cause})"
+    notes: list[str] = [pull.state]
+    if pull.state is PullRequestState.OPEN:
+        notes += [CI_NOTES[pull.ci], "approved" if pull.is_approved else "", pull.reason]
+    return f"{pull.url or 'never opened'} ({', '.join(filter(None, notes))})"
 
 
-def print_explanation(answer: dict[str, Any]) -> None:
-    output.print_text(f"{answer['id']} is {answer['status'].replace('_', ' ')}. {answer['explanation']}")
-    if issue := answer.get("issue"):
-        output.print_text(f"Issue: {issue['url']} ({issue['state']})")
-    if pull := answer.get("pullRequest"):
+def print_explanation(answer: TaskExplanation) -> None:
+    output.print_text(f"{answer.id} is {answer.status.replace('_', ' ')}. {answer.explanation}")
+    if issue := answer.issue:
+        output.print_text(f"Issue: {issue.url} ({issue.state})")
+    if pull := answer.pull_request:
         output.print_text(f"Pull request: {_describe_pull_request(pull)}")
-    if "nextStep" in answer:
-        output.print_note(f"Try: {answer['nextStep']}")
+    if answer.next_step:
+        output.print_note(f"Try: {answer.next_step}")
 
 
-def print_history(answer: dict[str, Any]) -> None:
-    events = answer["events"]
-    rows = ((event["time"], event["type"], describe_caller(event), event["payload"].get("reason")) for event in events)
+def print_history(answer: TaskHistory) -> None:
+    rows = (
+        (event.time, event.type, describe_caller(event.actor, event.member, event.machine), event.payload.get("reason"))
+        for event in answer.events
+    )
     output.print_table(("time", "event", "by", "reason"), rows)
 
 
-def print_taken(answer: dict[str, Any]) -> None:
+def print_taken(answer: TakenTask) -> None:
     """Print the task that `task next` has taken, or the server's hint if it has taken none."""
-    if "id" not in answer:
-        print_hint(answer)
+    if not answer.id:
+        output.print_note(answer.hint)
         return
-    output.print_text(f"{answer['id']}  {answer['text']}")
-    if "description" in answer:
-        output.print_text(f"\n{answer['description']}")
-    if "instructions" in answer:
-        output.print_text(f"\n{answer['instructions']}")
-    if "earlierWork" in answer:
-        output.print_text(f"\nEarlier work on it:\n{answer['earlierWork']}")
+    output.print_text(f"{answer.id}  {answer.text}")
+    if answer.description:
+        output.print_text(f"\n{answer.description}")
+    if answer.instructions:
+        output.print_text(f"\n{answer.instructions}")
+    if answer.earlier_work:
+        output.print_text(f"\nEarlier work on it:\n{answer.earlier_work}")
     output.print_note("When you have done it: claudebench task finish completed SUMMARY")
 
 
-def print_finished(answer: dict[str, Any]) -> None:
+def print_finished(answer: FinishedTask) -> None:
     """Print the result of `task finish`. A worker's program only reports the outcome; the worker ends the task."""
-    if answer.get("isReported"):
-        output.print_text(f"{answer['id']} is reported as {answer['outcome']}. Exit now; the worker then acts on it.")
+    if answer.is_reported:
+        output.print_text(f"{answer.id} is reported as {answer.outcome}. Exit now; the worker then acts on it.")
         return
-    output.print_text(f"{answer['id']} is {answer['outcome'].replace('_', ' ')}.")
+    output.print_text(f"{answer.id} is {answer.outcome.replace('_', ' ')}.")
     output.print_note("To take another task: claudebench task next")
 
 
-def print_answered(task: dict[str, Any]) -> None:
-    if task["status"] == "completed":
-        output.print_text(f"{task['id']} is completed.")
+def print_answered(task: Task) -> None:
+    if task.status == "completed":
+        output.print_text(f"{task.id} is completed.")
     else:
-        output.print_text(f"{task['id']} continues with your answer as soon as a worker is free.")
+        output.print_text(f"{task.id} continues with your answer as soon as a worker is free.")
         output.print_note("If none is running: claudebench work")
-
-
-def print_hint(answer: dict[str, Any]) -> None:
-    """Print a hint that the server wrote for a model, without the instructions at its end."""
-    fact = MODEL_INSTRUCTIONS.sub("", answer["hint"])
-    output.print_note(fact.replace("the user has halted", "the operator has halted"))
 
 
 app = create_group("task", "claudebench task list --status pending")
@@ -388,17 +407,19 @@ add_commands(
         name="create",
         command="task.create",
         request_type=f"{MODEL}:TaskCreateRequest",
+        result_type=lambda: results.Task,
         help="Create a task.",
         example='claudebench task create "Write the changelog" --priority 70 --labels docs --delay 10m',
         arguments=("text",),
         joins_words=True,
-        show=lambda task: output.print_text(task["id"]),
+        show=lambda task: output.print_text(task.id),
         summary=describe_created,
     ),
     RequestCommand(
         name="list",
         command="task.list",
         request_type=f"{MODEL}:TaskListRequest",
+        result_type=_listing_type,
         help="List tasks, newest first.",
         example="claudebench task list --status pending --order-by priority",
         changes=False,
@@ -412,6 +433,7 @@ add_commands(
         name="get",
         command="task.get",
         request_type=f"{MODEL}:TaskGetRequest",
+        result_type=lambda: results.Task,
         help="Show a task and its comments.",
         example="claudebench task get t-1",
         arguments=("id",),
@@ -422,6 +444,7 @@ add_commands(
         name="why",
         command="task.why",
         request_type=f"{MODEL}:TaskIdRequest",
+        result_type=lambda: results.TaskExplanation,
         help="Explain why a task does not run, or who has it.",
         example="claudebench task why t-1",
         arguments=("id",),
@@ -432,6 +455,7 @@ add_commands(
         name="history",
         command="task.history",
         request_type="claudebench.core.domains.tasks.model:TaskHistoryRequest",
+        result_type=lambda: results.TaskHistory,
         help="Show what happened to a task, oldest first.",
         example="claudebench task history t-1",
         arguments=("id",),
@@ -442,6 +466,7 @@ add_commands(
         name="backlog",
         command="task.backlog",
         request_type=f"{MODEL}:TaskCountRequest",
+        result_type=lambda: results.TaskBacklog,
         help="Show the unfinished work, and tasks that nobody can claim.",
         example="claudebench task backlog",
         changes=False,
@@ -451,19 +476,21 @@ add_commands(
         name="comment",
         command="task.comment",
         request_type="claudebench.work.domains.backlog.comments:TaskCommentRequest",
+        result_type=lambda: results.TaskComment,
         help="Comment on a task. Its agent gets the comment as your instruction, before the change lands.",
         example='claudebench task comment t-1 "The draft is in docs/"',
         arguments=("id", "text"),
         joins_words=True,
         hidden=("instanceId", "by", "relayed"),
         may_instruct=True,
-        show=lambda comment: output.print_text(comment["hint"]),
+        show=lambda comment: output.print_text(comment.hint),
         defaults=lambda: {"instanceId": author_name()},
     ),
     RequestCommand(
         name="answer",
         command="task.answer",
         request_type=f"{MODEL}:TaskAnswerRequest",
+        result_type=lambda: results.Task,
         help="Answer a task's question, so that its work can continue.",
         example='claudebench task answer t-7 "as an option"',
         arguments=("id", "text"),
@@ -507,6 +534,7 @@ add_commands(
         name="cancel",
         command="task.cancel",
         request_type=f"{MODEL}:TaskCancelRequest",
+        result_type=lambda: results.Task,
         help="Cancel an unfinished task. A worker that has it must stop.",
         example='claudebench task cancel t-1 --reason "no longer needed"',
         arguments=("id",),
@@ -530,6 +558,7 @@ add_commands(
         name="next",
         command="session.next_task",
         request_type=f"{TOOLS}:NextTaskRequest",
+        result_type=lambda: results.TakenTask,
         help="Take the most urgent free task, or the one with --id. You keep it until you finish it.",
         example="claudebench task next",
         descriptions={"keepGoing": "In an agent's shell: offer the agent the next free task whenever it stops"},
@@ -540,6 +569,7 @@ add_commands(
         name="finish",
         command="session.finish_task",
         request_type=f"{TOOLS}:FinishTaskRequest",
+        result_type=lambda: results.FinishedTask,
         help="End the task that you took: completed, failed or given_back.",
         example='claudebench task finish completed "The login works again"',
         arguments=("outcome", "summary"),
@@ -561,6 +591,7 @@ add_commands(
         name="claim",
         command="task.claim",
         request_type=f"{MODEL}:TaskClaimRequest",
+        result_type=lambda: results.TaskClaimResult,
         help="Claim the most urgent task for a registered worker. Exits with 0 if there is none.",
         example="claudebench task claim worker-1 --lease 10m",
         arguments=("instanceId",),

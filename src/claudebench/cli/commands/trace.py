@@ -14,7 +14,7 @@ import msgspec
 from claudebench.cli import output
 from claudebench.cli.client import connect, select_workspace_of
 from claudebench.cli.parsing.options import example, json_option, server_options
-from claudebench.core.domains.traces.model import TraceSummary, TraceTree
+from claudebench.core.domains.traces.model import TraceList, TraceSummary, TraceTree
 from claudebench.core.domains.traces.outline import describe_duration, outline
 from claudebench.core.domains.traces.summary import describe_slowest, describe_summary, summarise_trace
 from claudebench.core.domains.traces.time_axis import TimeAxis
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from claudebench.cli.client import TerminalClient
+    from claudebench.cli.client import CommandReply, TerminalClient
     from claudebench.core.domains.traces.outline import TraceRow
 
 BAR_WIDTH = 24
@@ -60,28 +60,31 @@ def trace(about: str, url: str, workspace: str | None, token_file: Path | None, 
     has_workspace = workspace is not None
     # Ids of traces are unique, so they are searched in all workspaces unless the user selected one.
     if TRACE_ID.fullmatch(about):
-        _show_trace(client, {"id": about, "allWorkspaces": not has_workspace}, json=json)
+        _show_trace(client.fetch(lambda server: server.trace.get(about, all_workspaces=not has_workspace)), json=json)
         return
     if about and not has_workspace and not SINGLE_SUBJECT.fullmatch(about):
         select_workspace_of(client, about)
-    answer = client.call("trace.list", about=about, allWorkspaces=not (about or has_workspace))
-    traces = msgspec.convert(answer["traces"], list[TraceSummary])
+    reply = client.fetch(lambda server: server.trace.list(about=about, all_workspaces=not (about or has_workspace)))
+    listed = msgspec.convert(reply.json, TraceList)  # the server's own types, which the outline shares with it
+    traces = listed.traces
     if about and not traces:
         where = f"workspace {client.workspace}" if client.workspace else "the default workspace"
         raise NotFound(f"no trace is about {about} in {where}; for another one, add --workspace NAME")
     if SINGLE_SUBJECT.fullmatch(about):
         _show_first_trace(client, about, traces, json=json)
     elif json:
-        output.print_json(answer)
+        output.print_json(reply.json)
     else:
-        print_traces(traces, answer.get("missing", []))
+        print_traces(traces, listed.missing)
 
 
 def _show_first_trace(client: TerminalClient, about: str, traces: list[TraceSummary], *, json: bool) -> None:
     """Show the oldest of the traces about a subject, and list a few of the others."""
     # A waiting claim begins before the creation of the task that it gets.
     first, *others = sorted(traces, key=lambda trace: (trace.name == "task.claim", trace.begin_us))
-    _show_trace(client, {"id": first.id, "around": f"{first.begin_us // 1000}-0"}, json=json)
+    _show_trace(
+        client.fetch(lambda server: server.trace.get(first.id, around=f"{first.begin_us // 1000}-0")), json=json
+    )
     if json:
         return
     for other in others[:OTHERS_MAX]:
@@ -90,17 +93,16 @@ def _show_first_trace(client: TerminalClient, about: str, traces: list[TraceSumm
         output.print_note(f"also about {about}: {command}  ({what})")
 
 
-def _show_trace(client: TerminalClient, params: dict[str, Any], *, json: bool) -> None:
-    """Fetch the trace that `params` select, and print its steps as a timeline or as JSON."""
-    answer = client.call("trace.get", **params)
+def _show_trace(reply: CommandReply[Any], *, json: bool) -> None:
+    """Print the steps in a reply of `trace.get` as a timeline or as JSON."""
     if json:
-        output.print_json(answer)
+        output.print_json(reply.json)
         return
-    tree = msgspec.json.decode(msgspec.json.encode(answer), type=TraceTree)
+    tree = msgspec.json.decode(msgspec.json.encode(reply.json), type=TraceTree)
     output.print_text("\n".join(format_trace(tree)))
-    if not answer["spans"]:
+    if not tree.spans:
         output.print_note("the servers no longer have the steps of this request, only its events")
-    print_missing(answer.get("missing", []))
+    print_missing(tree.missing)
 
 
 def print_traces(traces: list[TraceSummary], missing: list[str]) -> None:

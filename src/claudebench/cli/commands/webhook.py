@@ -13,9 +13,12 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_global_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
+from claudebench.cli.parsing.result_types import results
+from claudebench.errors import count_noun
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import ResumeResult, Webhook, WebhookPage
 
 MODEL = "claudebench.core.domains.webhooks.model"
 
@@ -24,18 +27,14 @@ POLL_EVERY_S = 0.5
 delivery_group = create_group("delivery", "claudebench event delivery pause")
 
 
-def print_webhooks(answer: dict[str, Any]) -> None:
-    output.print_table(
-        ("id", "state", "events", "retries", "url", "description"), map(_webhook_row, answer["webhooks"])
-    )
+def print_webhooks(answer: WebhookPage) -> None:
+    output.print_table(("id", "state", "events", "retries", "url", "description"), map(_webhook_row, answer.webhooks))
 
 
-def _webhook_row(webhook: dict[str, Any]) -> tuple[Any, ...]:
-    if "format" in webhook:
-        events = f"{webhook['format']} notices for {webhook.get('member', 'everybody')}"
-    else:
-        events = webhook["events"]
-    return webhook["id"], webhook["state"], events, webhook["retries"], webhook["url"], webhook["description"]
+def _webhook_row(webhook: Webhook) -> tuple[Any, ...]:
+    notices = f"{webhook.format} notices for {webhook.member or 'everybody'}"
+    events = notices if webhook.format else webhook.events
+    return webhook.id, webhook.state, events, webhook.retries, webhook.url, webhook.description
 
 
 webhook_group = create_group(
@@ -56,6 +55,7 @@ add_commands(
         name="list",
         command="webhook.list",
         request_type=f"{MODEL}:ListWebhooks",
+        result_type=lambda: results.WebhookPage,
         help="List webhooks. Full URLs are shown only with the operator token.",
         example="claudebench event webhook list",
         changes=False,
@@ -90,11 +90,12 @@ add_commands(
         name="test",
         command="webhook.test",
         request_type=f"{MODEL}:WebhookIdRequest",
+        result_type=lambda: results.WebhookTestResult,
         help="Send a test event or notice, and print the response. Exits with 1 if it was not accepted.",
         example="claudebench event webhook test wh-1",
         arguments=("id",),
         changes=False,
-        is_failure=lambda answer: not answer["delivered"],
+        is_failure=lambda answer: not answer.delivered,
     ),
 )
 
@@ -107,11 +108,11 @@ def pause(client: TerminalClient, json: bool) -> None:
 
     Their events wait. Do this before you copy a store by other means than `claudebench data backup`.
     """
-    answer = client.call("delivery.pause")
+    reply = client.fetch(lambda server: server.delivery.pause())
     if json:
-        output.print_json(answer)
+        output.print_json(reply.json)
     else:
-        output.print_text(f"webhooks, subscribers and schedules are paused: {answer['paused']}")
+        output.print_text(f"webhooks, subscribers and schedules are paused: {reply.result.paused}")
 
 
 @delivery_group.command(epilog=example("claudebench event delivery resume --skip-backlog --token-file ./data/token"))
@@ -124,11 +125,12 @@ def resume(client: TerminalClient, skip_backlog: bool, dry_run: bool, json: bool
 
     Needed after `claudebench event delivery pause` and after a restore. Prints what will be sent.
     """
-    answer = client.call("delivery.resume", skipBacklog=skip_backlog, dryRun=dry_run)
+    reply = client.fetch(lambda server: server.delivery.resume(skip_backlog=skip_backlog, dry_run=dry_run))
     if json:
-        output.print_json(answer)
+        output.print_json(reply.json)
         return
-    if not answer["paused"]:
+    answer = reply.result
+    if not answer.paused:
         state = "not paused"
     elif dry_run:
         state = "paused"
@@ -137,26 +139,23 @@ def resume(client: TerminalClient, skip_backlog: bool, dry_run: bool, json: bool
     else:
         state = "started"
     output.print_text(f"{state}: {_describe_backlog(answer)}")
-    if answer["waiting"] and sys.stderr.isatty() and not (dry_run or skip_backlog):
+    if answer.waiting and sys.stderr.isatty() and not (dry_run or skip_backlog):
         with suppress(KeyboardInterrupt):
-            _show_progress(client, answer["waiting"])
+            _show_progress(client, answer.waiting)
 
 
-def _describe_backlog(answer: dict[str, Any]) -> str:
+def _describe_backlog(answer: ResumeResult) -> str:
     """Return a line such as `2 webhooks, 1 subscriber, 40 events waiting`."""
-    receivers = []
-    for plural in ("webhooks", "subscribers"):
-        if count := answer[plural]:
-            noun = plural.removesuffix("s") if count == 1 else plural
-            receivers.append(f"{count:,} {noun}")
-    at_least = "" if answer["waitingExact"] else "at least "
-    events = "event" if answer["waiting"] == 1 else "events"
-    return ", ".join([*receivers, f"{at_least}{answer['waiting']:,} {events} waiting"])
+    counts = {"webhook": answer.webhooks, "subscriber": answer.subscribers}
+    receivers = [count_noun(count, noun) for noun, count in counts.items() if count]
+    at_least = "" if answer.waiting_exact else "at least "
+    events = "event" if answer.waiting == 1 else "events"
+    return ", ".join([*receivers, f"{at_least}{answer.waiting:,} {events} waiting"])
 
 
 def _show_progress(client: TerminalClient, total: int) -> None:
     """Show a progress bar until no event waits for delivery. A dry run of `delivery.resume` only counts them."""
     with output.progress("events sent") as report:
-        while waiting := client.call("delivery.resume", dryRun=True)["waiting"]:
+        while waiting := client.delivery.resume(dry_run=True).waiting:
             report(max(0, total - waiting), total)
             time.sleep(POLL_EVERY_S)

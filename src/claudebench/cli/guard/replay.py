@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 
     from claudebench.agents.guard.learned_rules import Proposal
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import Event
 
 PAGE_SIZE = 1_000
 CHANGES_SHOWN_MAX = 100
@@ -92,12 +94,12 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
     counts: Counter[tuple[str, str]] = Counter()
     changes: dict[tuple[str, str, str], ChangedDecision] = {}
     for event in _with_progress(recorded_events(client, start_position(since), ["hook.decided"]), json=json):
-        call = call_from_summary(event["payload"])
-        rule_id = event["payload"]["ruleId"]
+        call = call_from_summary(event.payload)
+        rule_id = event.payload["ruleId"]
         if call is None or rule_id in NOT_REPEATABLE:
             continue
         # For a question, the log records the answer, so the original `ask` is inferred from the rule.
-        recorded = event["payload"].get("wouldBe", event["payload"]["decision"])
+        recorded = event.payload.get("wouldBe", event.payload["decision"])
         before = "ask" if rule_id in asking else recorded
         decision = guard.decide(call)
         # A `shared` rule matched, so another agent worked there at the time. Assume the same for the new decision.
@@ -108,7 +110,7 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
             shown = show_params(mask_json(call.params))
             key = (before, decision.decision, shown)
             times = changes[key].times + 1 if key in changes else 1
-            changes[key] = ChangedDecision(before, decision.decision, decision.rule_id, shown, event["time"], times)
+            changes[key] = ChangedDecision(before, decision.decision, decision.rule_id, shown, event.time, times)
     _print_report(counts, list(changes.values()), rules.version, json=json)
 
 
@@ -119,7 +121,7 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
 def watched(client: TerminalClient, since: str, json: bool) -> None:
     """List the calls that the guard would have stopped in the mode watch."""
     events = _with_progress(recorded_events(client, start_position(since), ["hook.decided"]), json=json)
-    calls = [{"time": event["time"], **event["payload"]} for event in events if "wouldBe" in event["payload"]]
+    calls = [{"time": event.time, **event.payload} for event in events if "wouldBe" in event.payload]
     if json:
         output.print_json({"calls": calls})
     elif calls:
@@ -141,17 +143,17 @@ def start_position(since: str) -> str:
     return f"{max(0, int(start.timestamp() * 1000))}-0"
 
 
-def recorded_events(client: TerminalClient, after: str, types: list[str]) -> Iterator[dict[str, Any]]:
+def recorded_events(client: TerminalClient, after: str, types: list[str]) -> Iterator[Event]:
     """Yield the events of some types after a position, the oldest first."""
     more = True
     while more:
-        page = client.call("event.list", after=after, types=types, limit=PAGE_SIZE)
-        yield from page["events"]
-        after = page["nextAfter"]
-        more = page["hasMore"]
+        page = client.event.list(after=after, types=types, limit=PAGE_SIZE)
+        yield from page.events
+        after = page.next_after
+        more = page.has_more
 
 
-def _with_progress(events: Iterator[dict[str, Any]], *, json: bool) -> Iterator[dict[str, Any]]:
+def _with_progress(events: Iterator[Event], *, json: bool) -> Iterator[Event]:
     """Yield the events unchanged. On a terminal, show a running count unless the output is JSON."""
     console = Console(stderr=True)
     if json or not console.is_terminal:
@@ -244,16 +246,16 @@ def recorded_questions(client: TerminalClient, workspace: str | None, after: str
 
     Each question's outcome is rebuilt from its events. The client stays in the last workspace that was read.
     """
-    workspaces = [workspace] if workspace else client.call("workspace.list")["workspaces"]
+    workspaces = [workspace] if workspace else client.workspaces.list().workspaces
     for name in workspaces:
         client.select_workspace(name)
         questions: dict[str, RecordedQuestion] = {}
         for event in _question_events(client, after):
-            id_ = event["subject"]
-            payload = event["payload"]
-            match event["type"], questions.get(id_):
+            id_ = event.subject
+            payload = event.payload
+            match event.type, questions.get(id_):
                 case "approval.requested", _ if payload["question"].get("ruleId"):
-                    questions[id_] = RecordedQuestion(payload["question"], event["time"])
+                    questions[id_] = RecordedQuestion(payload["question"], event.time)
                 case "approval.answered", RecordedQuestion() as question:
                     question.state = payload["state"]
                     question.reason = payload["reason"]
@@ -265,20 +267,20 @@ def recorded_questions(client: TerminalClient, workspace: str | None, after: str
         yield from questions.values()
 
 
-def _question_events(client: TerminalClient, after: str) -> list[dict[str, Any]]:
+def _question_events(client: TerminalClient, after: str) -> list[Event]:
     """Return the events about questions after a position, the oldest first.
 
     They are read from the SQL record, which is faster and reaches further back. Newer events come from the log.
     """
     try:
-        record_end = max(after, client.call("record.status")["position"], key=parse_position)
+        record_end = max(after, client.record.status().position, key=parse_position)
     except Unavailable:
         return [*recorded_events(client, after, QUESTION_EVENTS)]
-    search: dict[str, Any] = {"archived": True, "types": QUESTION_EVENTS, "after": after, "limit": PAGE_SIZE}
-    pages = [client.call("event.search", **search)]
-    while pages[-1]["hasMore"]:
-        pages.append(client.call("event.search", **search, before=pages[-1]["nextBefore"]))
-    events = [event for page in pages for event in page["events"]]
+    search = partial(client.event.search, archived=True, types=QUESTION_EVENTS, after=after, limit=PAGE_SIZE)
+    pages = [search()]
+    while pages[-1].has_more:
+        pages.append(search(before=pages[-1].next_before))
+    events = [event for page in pages for event in page.events]
     return [*reversed(events), *recorded_events(client, record_end, QUESTION_EVENTS)]
 
 

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.agents.guard.rules.rule import Rule
+    from claudebench.cli.client import CommandReply
+    from claudebench.client.generated.types import AnswerInForce
 
 RULE_TABLES = ("command", "file", "call")
 app = create_group("rules", "claudebench guard rules list")
@@ -52,16 +54,6 @@ class RuleFileStatus(TypedDict, total=False):
     exceptions: int
     loosens: bool
     error: str | None
-
-
-class ListedAnswer(TypedDict):
-    """A remembered answer in the reply of `approval.list_remembered`, with the fields that the table shows."""
-
-    id: str
-    state: str
-    instanceId: str | None
-    ageMs: int
-    covers: str
 
 
 def load_rules(cwd: Path) -> EffectiveRules:
@@ -106,8 +98,9 @@ def list_(cwd: Path, json: bool, **server: Any) -> None:
     ]
     if json:
         error = rule_set.load_error or None
+        answers_json = None if answers is None else [answer.json for answer in answers]
         output.print_json(
-            {"version": rule_set.version, "error": error, "files": files, "rules": rules, "answers": answers}
+            {"version": rule_set.version, "error": error, "files": files, "rules": rules, "answers": answers_json}
         )
         return
     rows = [(rule["id"], rule["action"], rule["from"], rule["reason"]) for rule in rules]
@@ -118,7 +111,7 @@ def list_(cwd: Path, json: bool, **server: Any) -> None:
     for file in files:
         output.print_note(f"{file['path']}: {_file_status(file)}")
     if answers:
-        print_answers(answers)
+        print_answers([answer.result for answer in answers])
     elif answers is None:
         output.print_note("the server is not running, so your remembered answers are not listed")
     print_load_error(effective)
@@ -239,27 +232,27 @@ def _non_default_fields(table: msgspec.Struct) -> dict[str, Any]:
     return {field.name: values[field.name] for field in fields if getattr(table, field.name) != field.default}
 
 
-def read_answers(url: str, workspace: str | None, token_file: Path | None) -> list[ListedAnswer] | None:
+def read_answers(url: str, workspace: str | None, token_file: Path | None) -> list[CommandReply[AnswerInForce]] | None:
     """Return the remembered answers of a workspace, or None if the server does not reply."""
     from claudebench.cli.client import connect
 
     try:
         client = connect(url, workspace, token_file, timeout_s=WITHIN_S)
-        answers: list[ListedAnswer] = client.call("approval.list_remembered")["answers"]
+        reply = client.fetch(lambda server: server.approval.list_remembered())
     except Unavailable:
         return None
-    return answers
+    return reply.items(lambda result: result.answers)
 
 
-def print_answers(answers: list[ListedAnswer]) -> None:
+def print_answers(answers: list[AnswerInForce]) -> None:
     """Print the user's remembered answers to approval questions, and the calls that each one covers."""
     rows = (
         (
-            answer["id"],
-            answer["state"],
-            answer["instanceId"] or "always",
-            format_duration(answer["ageMs"]),
-            answer["covers"],
+            answer.id,
+            answer.state,
+            answer.instance_id or "always",
+            format_duration(answer.age_ms),
+            answer.covers,
         )
         for answer in answers
     )
@@ -277,10 +270,10 @@ def revoke(answer_id: str, url: str, workspace: str | None, token_file: Path | N
     client = connect(url, workspace, token_file)
     answer_id = answer_id if answer_id.startswith("a-") else f"a-{answer_id}"
     if not workspace:
-        answers = client.call("approval.list_remembered", allWorkspaces=True)["answers"]
+        answers = client.approval.list_remembered(all_workspaces=True).answers
         client.select_workspace(find_workspace(answers, answer_id) or client.workspace)
-    revoked = client.call("approval.revoke", id=answer_id)
+    revoked = client.fetch(lambda server: server.approval.revoke(answer_id))
     if json:
-        output.print_json(revoked)
+        output.print_json(revoked.json)
     else:
-        output.print_text(f"{revoked['covers']}: needs your approval again")
+        output.print_text(f"{revoked.result.covers}: needs your approval again")

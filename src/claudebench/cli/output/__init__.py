@@ -68,6 +68,13 @@ def print_fields(answer: dict[str, Any]) -> None:
             print(f"{label:<{NAME_WIDTH}} {shown}" if sys.stdout.isatty() else f"{label}\t{shown}")
 
 
+def list_fields(record: object) -> dict[str, Any]:
+    """Return the fields of a typed result that have a value, under their names in JSON."""
+    from msgspec import to_builtins
+
+    return dict(to_builtins(record))
+
+
 def format_cell(value: Any) -> str:
     """Return a value as one line of text without control characters."""
     if value is None:

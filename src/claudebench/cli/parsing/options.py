@@ -65,13 +65,18 @@ def server_options(function: Callback) -> Callback:
     return url_option(workspace_option(token_file_option(function)))
 
 
-def with_client(function: Callback, *, may_create: bool = False) -> Callback:
-    """Add the `server_options`, and pass a client as the first argument instead of their values."""
-    return server_options(_pass_client(function, "url", "workspace", "token_file", may_create=may_create))
+def with_client(function: Callback, **settings: Any) -> Callback:
+    """Add the `server_options`, and pass a client as the first argument instead of their values.
+
+    `settings` are further arguments of `connect`.
+    """
+    return server_options(_pass_client(function, "url", "workspace", "token_file", **settings))
 
 
 with_creating_client = partial(with_client, may_create=True)
 """Like `with_client`, for a command whose workspace need not exist yet."""
+with_agent_client = partial(with_creating_client, acts_as_user="never")
+"""For a command that calls any method by name. An agent may run it, so it never uses the user's personal token."""
 
 
 def with_global_client(function: Callback) -> Callback:
@@ -79,11 +84,8 @@ def with_global_client(function: Callback) -> Callback:
     return url_option(token_file_option(_pass_client(function, "url", "token_file")))
 
 
-def _pass_client(function: Callback, *names: str, may_create: bool = False) -> Callback:
-    """Wrap a command so that it receives a connected client in place of the options in `names`.
-
-    With `may_create`, the command accepts a workspace that does not exist yet.
-    """
+def _pass_client(function: Callback, *names: str, **settings: Any) -> Callback:
+    """Wrap a command so that it receives a client in place of the options in `names`. `settings` go to `connect`."""
 
     @wraps(function)
     def run(**values: Any) -> Any:
@@ -91,6 +93,6 @@ def _pass_client(function: Callback, *names: str, may_create: bool = False) -> C
         from claudebench.cli.client import connect
 
         connect_options = {name: values.pop(name) for name in names}
-        return function(connect(**connect_options, may_create=may_create), **values)
+        return function(connect(**connect_options, **settings), **values)
 
     return run

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import click
 
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
     from claudebench.cli.client import TerminalClient
 
+T = TypeVar("T")
 Schema = dict[str, Any]
 PAGE_SIZE = 1000
 ALL_WORKSPACES = ", without --workspace of the 50 workspaces that changed last"
@@ -53,7 +54,7 @@ class Pagination:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RequestCommand:
+class RequestCommand(Generic[T]):
     """The declaration of a CLI command that calls one server command. Its options come from the request type.
 
     Fields are named as on the wire, with a dot for a nested field: `task.text`.
@@ -62,6 +63,7 @@ class RequestCommand:
         name: The name on the command line.
         command: The server command to call.
         request_type: The request struct, as `module:Class`.
+        result_type: Returns the struct that `show`, `is_failure` and `summary` receive.
         help: The help text.
         example: A command line shown at the end of the help.
         arguments: The fields that are positional arguments. All other fields are options.
@@ -71,7 +73,7 @@ class RequestCommand:
         changes: Whether the command changes state. If so, it gets `--idempotency-key`, and on a terminal its output
             ends with the workspace.
         pagination: How to fetch further pages of a list.
-        show: Prints the reply.
+        show: Prints the result. By default, each field of the reply is printed on a line.
         is_failure: Returns whether a successful reply must still exit with 1.
         in_session: Whether to call the command as the agent session whose shell runs it.
         may_instruct: Whether the command sends a text that is an instruction if the user has typed it.
@@ -85,6 +87,7 @@ class RequestCommand:
     name: str
     command: str
     request_type: str
+    result_type: Callable[[], type[T]] | None = None
     help: str
     example: str
     arguments: tuple[str, ...] = ()
@@ -93,24 +96,24 @@ class RequestCommand:
     joins_words: bool = False
     changes: bool = True
     pagination: Pagination | None = None
-    show: Callable[[Any], None] = output.print_fields
-    is_failure: Callable[[Any], bool] = lambda _: False
+    show: Callable[[T], None] | None = None
+    is_failure: Callable[[T], bool] | None = None
     in_session: bool = False
     may_instruct: bool = False
     for_worker: str = ""
     names_agent: str = ""
     defaults: Callable[[], dict[str, Any]] = dict
     extra_query: str = ""
-    summary: Callable[[Any, str], str] | None = None
+    summary: Callable[[T, str], str] | None = None
 
 
-def add_commands(app: SectionedGroup, *commands: RequestCommand, section: str = "Commands") -> None:
+def add_commands(app: SectionedGroup, *commands: RequestCommand[Any], section: str = "Commands") -> None:
     """Add commands to a section of a group. Each command's options are built only when it is used."""
     for command in commands:
         app.add_section(section, LazyCommand(command.name, command.help, partial(_build_command, command)))
 
 
-def _build_command(command: RequestCommand) -> click.Command:
+def _build_command(command: RequestCommand[Any]) -> click.Command:
     """Build the click command for a declaration, with a parameter for each request field."""
     fields = list(_request_fields(command))
     for field in fields:
@@ -228,7 +231,7 @@ class RequestField:
         return f"{description}{limits}.{default}"
 
 
-def _request_fields(command: RequestCommand) -> Iterator[RequestField]:
+def _request_fields(command: RequestCommand[Any]) -> Iterator[RequestField]:
     """Yield the arguments in their declared order, then the options in the order of the type."""
     from importlib import import_module
 
@@ -243,7 +246,7 @@ def _request_fields(command: RequestCommand) -> Iterator[RequestField]:
             yield field
 
 
-def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] = ()) -> Iterator[RequestField]:
+def _walk_fields(type_: Any, command: RequestCommand[Any], parents: tuple[str, ...] = ()) -> Iterator[RequestField]:
     """Yield the fields of a request struct, replacing each nested struct with its own fields."""
     import msgspec
 
@@ -273,8 +276,10 @@ def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] =
 # -- running a command
 
 
-def _run_command(command: RequestCommand, fields: list[RequestField], /, **values: Any) -> int:
+def _run_command(command: RequestCommand[Any], fields: list[RequestField], /, **values: Any) -> int:
     """Build the request from the option values, call the server and print the reply. Return the exit code."""
+    from claudebench.cli.client import CommandReply
+
     params = command.defaults()
     for field in fields:
         value = values[field.name]
@@ -286,25 +291,29 @@ def _run_command(command: RequestCommand, fields: list[RequestField], /, **value
     try:
         if command.pagination:
             limit = _item_limit(fields, params, fetch_all=values["all_"])
-            result = _fetch_list(client, command.command, command.pagination, params, limit, values["workspace"])
+            json = _fetch_list(client, command.command, command.pagination, params, limit, values["workspace"])
         else:
-            result = _call(client, command, metadata, params)
+            json = _call(client, command, metadata, params)
         if command.extra_query and not params and not values.get("all_"):
-            result |= client.call(command.extra_query)
+            json |= client.call(command.extra_query)
     except ClaudeBenchError as error:
         raise _translate_error(error, command, fields) from None
+    reply = CommandReply(json, command.result_type() if command.result_type else dict)
     if values["json"]:
-        output.print_json(result)
+        output.print_json(reply.json)
     elif command.summary and sys.stdout.isatty():
-        output.print_text(command.summary(result, client.workspace))
+        output.print_text(command.summary(reply.result, client.workspace))
     else:
-        command.show(result)
+        show = command.show or (lambda _: output.print_fields(reply.json))
+        show(reply.result)
         if command.changes and client.workspace and sys.stdout.isatty():
             output.print_fields({"workspace": client.workspace})
-    return 1 if command.is_failure(result) else 0
+    return 1 if command.is_failure and command.is_failure(reply.result) else 0
 
 
-def _call(client: TerminalClient, command: RequestCommand, metadata: dict[str, Any], params: dict[str, Any]) -> Any:
+def _call(
+    client: TerminalClient, command: RequestCommand[Any], metadata: dict[str, Any], params: dict[str, Any]
+) -> Any:
     """Call the server as a worker's program, as an agent session, or directly, as the command declares."""
     from claudebench.cli.client import SESSION_VARIABLE, call_as_author, call_in_session
 
@@ -322,7 +331,7 @@ def _call(client: TerminalClient, command: RequestCommand, metadata: dict[str, A
     return client.call(command.command, metadata, **params)
 
 
-def _connect(command: RequestCommand, params: dict[str, Any], values: dict[str, Any]) -> TerminalClient:
+def _connect(command: RequestCommand[Any], params: dict[str, Any], values: dict[str, Any]) -> TerminalClient:
     """Return a client for the command's workspace. `params` is the request, and `values` has the parsed options.
 
     A command that changes state may create the workspace. One that addresses an agent uses that agent's by default.
@@ -368,7 +377,7 @@ def _fetch_list(
         if not covers_all_workspaces:
             return _fetch_items(client, method, pagination, params, limit, report)
         items: list[Any] = []
-        for name in client.call("workspace.list")["workspaces"]:
+        for name in client.workspaces.list().workspaces:
             client.select_workspace(name)
             workspace_items = _fetch_items(client, method, pagination, params, limit, report)[pagination.items_field]
             items += [{"workspace": name, **item} for item in workspace_items]
@@ -404,7 +413,9 @@ def _fetch_items(
             query["limit"] = min(limit - len(items), PAGE_SIZE)
 
 
-def _translate_error(error: ClaudeBenchError, command: RequestCommand, fields: list[RequestField]) -> ClaudeBenchError:
+def _translate_error(
+    error: ClaudeBenchError, command: RequestCommand[Any], fields: list[RequestField]
+) -> ClaudeBenchError:
     """Rewrite a server error for the command line, replacing field names with option names."""
     if not command.changes:
         error.outcome = "not_done"  # a query has no effect, so its outcome is never unknown

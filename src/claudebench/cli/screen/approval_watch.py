@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
 REFRESH_S = 1.0
-COLUMNS = ("id", "instanceId", "workspace", "call", "reason", "ruleId")
 ROWS_BELOW = 6  # terminal rows needed for the text around a call
 WAITING = "Waiting for questions of your agents. q ends this."
 
@@ -37,7 +36,7 @@ def watch(client: TerminalClient, json: bool) -> None:
         if sys.stdin.isatty() and sys.stdout.isatty() and not json:
             _ask(prompt)
         else:
-            client.is_following = True
+            client.follow()
             _print_questions(prompt, json=json)
 
 
@@ -64,7 +63,7 @@ def _ask(prompt: QuestionPrompt) -> None:
             if lines:
                 console.print(Text(output.escape_controls("\n".join(lines))), soft_wrap=True)
             footer = prompt.describe_answer() or [problem or WAITING]
-            if question and len(Text(question["call"]).wrap(console, console.width)) > console.height - ROWS_BELOW:
+            if question and len(Text(question.call).wrap(console, console.width)) > console.height - ROWS_BELOW:
                 footer = ["This call is longer than the terminal. Scroll up to read all of it.", *footer]
             live.update(Group(*(Text(output.format_cell(line)) for line in footer)), refresh=True)
             # Start the short delay before a new question accepts keys, which prevents accidental answers.
@@ -94,8 +93,9 @@ def _print_questions(prompt: QuestionPrompt, *, json: bool) -> None:
             if key in printed:
                 continue
             if json:
-                output.print_json(question)
+                output.print_json(prompt.to_json(question))
             else:
-                output.print_rows([[question.get(name) for name in COLUMNS]])
+                origin = question.id, question.instance_id, question.workspace
+                output.print_rows([(*origin, question.call, question.reason, question.rule_id)])
         printed = set(questions)
         time.sleep(REFRESH_S)

@@ -8,14 +8,11 @@ from __future__ import annotations
 import os
 import sys
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING
 
 from claudebench.cli import output
 from claudebench.cli.client import connect
 from claudebench.cli.screen.pages import (
-    HAS_QUESTION,
-    NOT_GUARDED,
     ScreenPage,
     read_denied,
     read_files,
@@ -24,7 +21,7 @@ from claudebench.cli.screen.pages import (
     read_tasks,
 )
 from claudebench.cli.screen.question_prompt import QuestionPrompt
-from claudebench.cli.screen.terminal_keys import QUIT, TextInput, read_keys
+from claudebench.cli.screen.terminal_keys import QUIT, read_keys
 from claudebench.errors import TimedOut, Unavailable
 
 if TYPE_CHECKING:
@@ -57,10 +54,9 @@ START_SERVER = ("", "  claudebench init    start the server and connect the agen
 
 def run(url: str, token_file: Path | None, *, json: bool) -> None:
     """Show the sessions until the user quits, or print them once if there is no terminal."""
-    client = connect(url, workspace=None, token_file=token_file, timeout_s=REPLY_TIMEOUT_S)
-    client.acts_as_user = "always"
+    client = connect(url, workspace=None, token_file=token_file, timeout_s=REPLY_TIMEOUT_S, acts_as_user="always")
     if json:
-        output.print_json(client.call("session.list", allWorkspaces=True))
+        output.print_json(client.fetch(lambda server: server.session.list(all_workspaces=True)).json)
     elif sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM") != "dumb":
         _show_live(client)
     else:
@@ -101,15 +97,10 @@ def _show_live(client: TerminalClient) -> None:
             if QUIT in pressed:
                 return
             if halt_key and pressed == halt_key:
-                whose = "all" if prompt.identity.role == "operator" else "your"
-                prompt.input = TextInput(f"Halt {whose} agents. What they read", partial(_halt, prompt))
+                prompt.begin_halt()
             for key in pressed:
                 if key in PAGES:
                     page_key = key
-
-
-def _halt(prompt: QuestionPrompt, reason: str) -> None:
-    prompt.run("agent.halt", reason=reason)
 
 
 def _read_page(client: TerminalClient, key: str, prompt: QuestionPrompt) -> ScreenPage:
@@ -179,8 +170,9 @@ def _render(
     rows_max = max(console.height - len(above) - len(hints) - footer_rows, 1)
     cells = [[output.format_cell(cell) for cell in row] for row in page.rows[:rows_max]]
     table = Table.grid(padding=(0, 2, 0, 0))
-    for row in cells:
-        table.add_row(*(line(cell, _style(index, cell)) for index, cell in enumerate(row)))
+    for index, (first, *middle, last) in enumerate(cells):
+        last_style = "bold red" if index in page.alarming_rows else ""
+        table.add_row(line(first, "bold"), *map(line, middle), line(last, last_style))
     key_names = [*KEY_NAMES, (halt_key, "halt"), (QUIT, "quit")]
     key_labels = [Text(f"{key} {name}", "bold" if key == page_key else "dim") for key, name in key_names if key]
 
@@ -191,12 +183,3 @@ def _render(
         parts.append(line(f"{len(page.rows) - rows_max} more"))
     parts += [*hints, line(""), Text("  ", no_wrap=True).join(key_labels)]
     return Padding(Group(*parts), (0, 0, 0, MARGIN))
-
-
-def _style(column: int, cell: str) -> str:
-    """Return a table cell's Rich style, which highlights unguarded agents, questions and the first column."""
-    if cell == NOT_GUARDED:
-        return "bold red"
-    if cell.endswith(HAS_QUESTION):
-        return "bold yellow"
-    return "bold" if column == 0 else ""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
 from claudebench.base.identity import OPERATOR
 from claudebench.base.settings import NOTIFY_AFTER_MS, load
@@ -22,8 +22,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import Question
 
-SCOPES = ("once", "session", "always")
+T = TypeVar("T")
+AnswerDecision = Literal["allow", "deny"]
+AnswerScope = Literal["once", "session", "always"]
+SCOPES: tuple[AnswerScope, ...] = get_args(AnswerScope)
 ANSWER_AFTER_S = 0.5
 """How long a new question ignores keys, so that a key meant for the previous question does not answer it."""
 RESULT_SHOWN_S = 10.0
@@ -37,12 +41,13 @@ class QuestionPrompt:
     def __init__(self, client: TerminalClient) -> None:
         """Create a prompt for the questions of all workspaces."""
         self.result = ""  # describes the last answer, or why it failed
-        self.questions: list[dict[str, Any]] = []
+        self.questions: list[Question] = []
         self.input: TextInput | None = None  # set while the user types
         self.is_visible = True  # whether the whole first question fits on the screen
         self.must_ring = False  # whether another question has become overdue since the last refresh
         self._is_bell_on = load().notify == "on"
         self._overdue_keys: set[tuple[str, str]] = set()
+        self._json_by_key: dict[tuple[str, str], Any] = {}
         self._client = client
         self.identity = OPERATOR  # until the server has replied
         self._scope_index = 0  # into `SCOPES`: how long the next answer applies
@@ -56,32 +61,37 @@ class QuestionPrompt:
             ClaudeBenchError: the server cannot be reached.
         """
         try:
-            listed = self._client.call("approval.list", allWorkspaces=True)["questions"]
+            reply = self._client.fetch(lambda server: server.approval.list(all_workspaces=True))
             if self.identity is OPERATOR:  # still the placeholder: `read_identity` always returns a new object
                 self.identity = read_identity(self._client)
         except ClaudeBenchError:
             self.questions = self.questions[:1] if self.input else []  # nobody can answer them now
             raise
-        answerable = [question for question in listed if self._may_answer(question)]
+        listed = reply.items(lambda result: result.questions)
+        self._json_by_key = {question_key(question.result): question.json for question in listed}
+        answerable = [question for question in reply.result.questions if self._may_answer(question)]
         if monotonic() - self._result_at_s > RESULT_SHOWN_S:
             self.result = ""
         self._merge_questions(answerable)
         overdue_keys = {
             question_key(question)
             for question in answerable
-            if question["ageMs"] >= NOTIFY_AFTER_MS and not self._is_from_other_member(question)
+            if question.age_ms >= NOTIFY_AFTER_MS and not self._is_from_other_member(question)
         }
         self.must_ring = self._is_bell_on and bool(overdue_keys - self._overdue_keys)
         self._overdue_keys = overdue_keys
 
-    def _may_answer(self, question: dict[str, Any]) -> bool:
-        return self.identity.has_right("answer") and self.identity.may_change(question.get("member", ""))
+    def to_json(self, question: Question) -> Any:
+        """Return a question of the latest refresh as the server has sent it."""
+        return self._json_by_key[question_key(question)]
 
-    def _is_from_other_member(self, question: dict[str, Any]) -> bool:
-        member: str = question.get("member", "")
-        return member != self.identity.member
+    def _may_answer(self, question: Question) -> bool:
+        return self.identity.has_right("answer") and self.identity.may_change(question.member or "")
 
-    def _merge_questions(self, open_questions: list[dict[str, Any]]) -> None:
+    def _is_from_other_member(self, question: Question) -> bool:
+        return (question.member or "") != self.identity.member
+
+    def _merge_questions(self, open_questions: list[Question]) -> None:
         """Update the queue to the questions that are open now.
 
         The question on the screen stays first. The user's own questions follow, and then other members' questions.
@@ -131,12 +141,12 @@ class QuestionPrompt:
         """Return the lines that describe a question: the waiting agent, its call, the call's effect, and the rule."""
         question = self.questions[index]
         count = f" ({index + 1} of {len(self.questions)})" if len(self.questions) > 1 else ""
-        asks = f"{question['instanceId']} in {question['repository']} asks for your approval"
-        call = [f"  {line}" for line in question["call"].split("\n")]
-        rule = ", because ".join(filter(None, (question.get("ruleId"), question.get("because"))))
+        asks = f"{question.instance_id} in {question.repository} asks for your approval"
+        call = [f"  {line}" for line in question.call.split("\n")]
+        rule = ", because ".join(filter(None, (question.rule_id, question.because)))
         rule_line = f"Rule: {rule}" if rule else ""
-        notes = (question["reason"], rule_line, question.get("allowAlso"))
-        return [f"{asks}, {format_duration(question['ageMs'])}{count}:", *call, *filter(None, notes)]
+        notes = (question.reason, rule_line, question.allow_also)
+        return [f"{asks}, {format_duration(question.age_ms)}{count}:", *call, *filter(None, notes)]
 
     def describe_answer(self) -> list[str]:
         """Return the lines below the question: the answer's scope and the keys, or the text that is being typed."""
@@ -146,7 +156,8 @@ class QuestionPrompt:
             return []
         scope = SCOPES[self._scope_index]
         period = "For the rest of this session" if scope == "session" else "From now on"
-        covered = [] if scope == "once" else [f"{period}, your answer covers {self.questions[0]['covers'][scope]}."]
+        covers = f"{period}, your answer covers {describe_covered(self.questions[0], scope)}."
+        covered = [] if scope == "once" else [covers]
         return [*covered, "  ".join(f"{key} {name}" for key, (name, _) in KEYS.items())]
 
     def allow(self) -> None:
@@ -159,6 +170,14 @@ class QuestionPrompt:
         """Open a text input. Enter then denies the first question, with the typed text as the reason."""
         self.input = TextInput("Reason for the agent", partial(self._answer, "deny"))
 
+    def begin_halt(self) -> None:
+        """Open a text input. Enter then halts the agents, with the typed text as the reason."""
+        whose = "all" if self.identity.role == "operator" else "your"
+        self.input = TextInput(f"Halt {whose} agents. What they read", self._halt)
+
+    def _halt(self, reason: str) -> None:
+        self._try(lambda: self._client.agent.halt(reason=reason))
+
     def change_scope(self) -> None:
         """Cycle through how long the answer applies: to this call, for the agent's session, or always."""
         self._scope_index = (self._scope_index + 1) % len(SCOPES)
@@ -167,37 +186,33 @@ class QuestionPrompt:
         """Move the first question to the end of the queue."""
         self._set_questions([*self.questions[1:], self.questions[0]])
 
-    def _answer(self, decision: str, reason: str = "") -> None:
+    def _answer(self, decision: AnswerDecision, reason: str = "") -> None:
         """Send the decision on the first question. If the server accepts it, show the next question."""
         question = self.questions[0]
         scope = SCOPES[self._scope_index]
-        self._client.select_workspace(question["workspace"])
-        answer = self.run("approval.answer", id=question["id"], decision=decision, scope=scope, reason=reason)
+        self._client.select_workspace(question.workspace)
+        answer = self._try(lambda: self._client.approval.answer(question.id, decision, scope=scope, reason=reason))
         if answer is None:
             return
         self._report(f"{'Allowed' if decision == 'allow' else 'Denied'}: {_shorten(question)}")
-        if rule := answer.get("remembered"):
-            self.result += f"\nThis covers {rule['covers']}.\nTo undo this: claudebench guard rules revoke {rule['id']}"
+        if rule := answer.remembered:
+            self.result += f"\nThis covers {rule.covers}.\nTo undo this: claudebench guard rules revoke {rule.id}"
         self._set_questions(self.questions[1:])
 
-    def run(self, method: str, **params: Any) -> dict[str, Any] | None:
-        """Call a command and return its reply. After an error, put the message in `result` and return None.
-
-        `params` are the fields of the command's request.
-        """
+    def _try(self, call: Callable[[], T]) -> T | None:
+        """Return a call's result. After an error, put the message in `result` and return None."""
         try:
-            reply: dict[str, Any] = self._client.call(method, **params)
+            return call()
         except ClaudeBenchError as error:
             self._report(format_error(error))
             return None
-        return reply
 
     def _report(self, result: str) -> None:
         """Set the message that the screen shows about the last action. `refresh` clears it after `RESULT_SHOWN_S`."""
         self.result = result
         self._result_at_s = monotonic()
 
-    def _set_questions(self, questions: list[dict[str, Any]]) -> None:
+    def _set_questions(self, questions: list[Question]) -> None:
         """Replace the queue. If the first question changes, reset the scope and the delay before it takes keys."""
         old_first = question_key(self.questions[0]) if self.questions else None
         new_first = question_key(questions[0]) if questions else None
@@ -217,11 +232,16 @@ KEYS: dict[str, tuple[str, Callable[[QuestionPrompt], None]]] = {
 }
 
 
-def question_key(question: dict[str, Any]) -> tuple[str, str]:
-    return question["workspace"], question["id"]
+def describe_covered(question: Question, scope: AnswerScope) -> str:
+    """Return the later calls that a remembered answer would cover."""
+    return question.covers.always if scope == "always" else question.covers.session
 
 
-def _shorten(question: dict[str, Any]) -> str:
+def question_key(question: Question) -> tuple[str, str]:
+    return question.workspace, question.id
+
+
+def _shorten(question: Question) -> str:
     """Return the start of the first line of a question's call."""
-    line, *more = question["call"].splitlines() or [""]
+    line, *more = question.call.splitlines() or [""]
     return f"{line[:CALL_SHOWN]}..." if more or len(line) > CALL_SHOWN else line

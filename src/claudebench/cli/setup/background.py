@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.base.settings import Settings
+    from claudebench.cli.client import CommandReply
+    from claudebench.client.generated.types import HaltList, QuestionList
     from claudebench.core.store.datadir import LockHolder
 
 # Settings whose environment variables are not saved for later starts. The workspace differs between repositories.
@@ -201,6 +203,20 @@ def start_detached(data_dir: Path, options: Mapping[str, str], *, json: bool) ->
         output.print_note(f"remembered for each start: {', '.join(names)}; an empty value removes one")
 
 
+class NeededAttention(NamedTuple):
+    """What needs the user, as `claudebench status` reports it."""
+
+    halts: CommandReply[HaltList]
+    questions: CommandReply[QuestionList]
+    unprotected: list[str]
+    reviews: list[str]
+    loss: str
+
+    def to_json(self) -> dict[str, Any]:
+        optional = {"unprotected": self.unprotected, "reviews": self.reviews, "loss": self.loss}
+        return {**self.halts.json, **self.questions.json, **{name: value for name, value in optional.items() if value}}
+
+
 @click.command(epilog=example("claudebench status"))
 @data_dir_option
 @json_option
@@ -217,21 +233,17 @@ def status(data_dir: str | None, json: bool) -> int:
     else:
         server = LocalServerStatus(running=False, dataDir=str(path))
     url = server.get("url")
-    attention = _read_attention(url) if url else {}
+    attention = _read_attention(url) if url else None
     watching = _describe_watching()
     if json:
-        document = {**server, **attention}
+        document = {**server, **(attention.to_json() if attention else {})}
         if watching:
             document["guard"] = watching
         output.print_json(document)
     else:
         output.print_text(_describe_server(server, holder))
-        if "loss" in attention:
-            output.print_text(attention["loss"])
         if attention:
-            _print_attention(attention["halts"], attention["questions"])
-        for line in (*attention.get("unprotected", ()), *attention.get("reviews", ())):
-            output.print_text(line)
+            _print_attention(attention)
         if watching:
             output.print_text(f"the guard {watching}; to end this: claudebench guard mode standard")
     return 0 if server["running"] else errors.UNREACHABLE
@@ -265,41 +277,39 @@ def _describe_watching() -> str:
     return describe_watching(RuleLoader(path).load_sync(cwd=None))
 
 
-def _read_attention(url: str) -> dict[str, Any]:
-    """Return what needs the user: `halts`, `questions`, any `loss`, `unprotected` or `reviews`; {} on an error."""
+def _read_attention(url: str) -> NeededAttention | None:
+    """Return what needs the user, or None after an error."""
     from claudebench.cli.client import connect
-    from claudebench.cli.screen.pages import describe_reviews, describe_unprotected
+    from claudebench.cli.screen.pages import describe_reviews, describe_unprotected, read_problems
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
-        attention = {**client.call("agent.list_halts"), **client.call("approval.list", allWorkspaces=True)}
-        problems = client.call("problem.list", allWorkspaces=True, limit=1)
+        halts = client.fetch(lambda server: server.agent.list_halts())
+        questions = client.fetch(lambda server: server.approval.list(all_workspaces=True))
+        problems = read_problems(client, limit=1)
         reviews = describe_reviews(client, problems)
         unprotected = describe_unprotected(client, problems).alerts
     except ClaudeBenchError:
-        return {}
-    if unprotected:
-        attention["unprotected"] = unprotected
-    if reviews:
-        attention["reviews"] = reviews
-    if loss := problems.get("loss"):
-        attention["loss"] = loss
-    return attention
+        return None
+    return NeededAttention(halts, questions, unprotected, reviews, problems.loss)
 
 
-def _print_attention(halts: list[dict[str, Any]], questions: list[dict[str, Any]]) -> None:
-    """Print what needs the user's attention: active halts, and the number of waiting approval questions."""
+def _print_attention(attention: NeededAttention) -> None:
     from claudebench.cli.screen.pages import describe_halt
     from claudebench.core.telemetry.timestamps import format_duration
 
-    for halt in halts:
+    if attention.loss:
+        output.print_text(attention.loss)
+    for halt in attention.halts.result.halts:
         output.print_text(describe_halt(halt))
-    if questions:
+    if questions := attention.questions.result.questions:
         noun = "question waits" if len(questions) == 1 else "questions wait"
-        oldest = format_duration(questions[0]["ageMs"])
+        oldest = format_duration(questions[0].age_ms)
         output.print_text(
             f"{len(questions)} {noun} for your answer (the oldest for {oldest}): claudebench approval watch"
         )
+    for line in (*attention.unprotected, *attention.reviews):
+        output.print_text(line)
 
 
 def _find_other_server() -> LocalServerStatus | None:
@@ -308,7 +318,7 @@ def _find_other_server() -> LocalServerStatus | None:
 
     client = connect(find_own_server(), timeout_s=ANSWER_WITHIN_S)  # without a URL, it would be started
     try:
-        version = client.call("system.health")["version"]
+        version = client.system.health().version
     except Unauthorized:  # it runs, but needs a token
         if client.is_of_another_user():
             return None
@@ -339,7 +349,7 @@ def find_version(url: str) -> str | None:
     from claudebench.cli.client import connect
 
     try:
-        return str(connect(url, timeout_s=ANSWER_WITHIN_S).call("system.health")["version"])
+        return connect(url, timeout_s=ANSWER_WITHIN_S).system.health().version
     except ClaudeBenchError:
         return None
 

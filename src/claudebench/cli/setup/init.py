@@ -190,7 +190,7 @@ def _check_token_for_agents(server: str, token_file: Path) -> None:
     token = parse_token(read_token_file(token_file))
     role = "member" if token and not token.is_agent else "agent"
     with suppress(Unavailable, TimedOut, Unauthorized, UnknownCommand):  # the hook token runs no commands
-        role = connect(server, token_file=token_file, timeout_s=ROLE_WITHIN_S).call("member.get_own")["role"]
+        role = connect(server, token_file=token_file, timeout_s=ROLE_WITHIN_S).member.get_own().role
     if role == "viewer":
         raise SettingsError("you are a viewer of this server, so your agents could not work; ask for the role member")
     if role in ROLES["person"]:
@@ -209,7 +209,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     if options.server and options.token_file:
         _check_token_for_agents(options.server, options.token_file)
     if options.server and options.check:
-        connect(options.server, token_file=options.token_file).call("task.list", limit=1)  # raises if it refuses
+        connect(options.server, token_file=options.token_file).task.list(limit=1)  # raises if it refuses
     DataDir(data_dir).create()
     backups = SettingsFiles(data_dir / BACKUPS)
     with backups.locked():

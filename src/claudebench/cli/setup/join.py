@@ -46,14 +46,14 @@ def join(context: click.Context, url: str, ca_file: Path | None, no_check: bool,
     token = _read_token()
     if ca_file:
         os.environ["SSL_CERT_FILE"] = str(ca_file.absolute())  # nothing is saved before the server has accepted
-    identity = TerminalClient(address.url, token=str(token)).call("member.get_own")
+    identity = TerminalClient(address.url, token=str(token)).member.get_own()
     _save_membership(address.url, token, ca_file)
-    notes = [f"joined {address.url} as {identity['member']} ({identity['role']}); to leave: claudebench uninstall"]
+    notes = [f"joined {address.url} as {identity.member} ({identity.role}); to leave: claudebench uninstall"]
     if own_server := DataDir(load().data_dir).find_holder():
         notes.append(f"your own server keeps its tasks; commands reach it with --url {own_server.url}")
     if not address.is_encrypted:
         notes.append(NO_TLS)
-    may_run_agents = identity["role"] != "viewer"
+    may_run_agents = identity.role != "viewer"
     has_agents = may_run_agents and any(agent.is_installed(Path.home()) for agent in AGENTS.values())
     if may_run_agents:
         ServerStarter(load().data_dir).disable()

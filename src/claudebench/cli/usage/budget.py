@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,6 +13,7 @@ from claudebench.cli.parsing.options import example, json_option, with_creating_
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import BudgetList
 
 
 @click.group("budget", cls=SectionedGroup, invoke_without_command=True, epilog=example("claudebench budget"))
@@ -30,11 +31,14 @@ def app(context: click.Context) -> None:
 @json_option
 def set_(client: TerminalClient, task: str | None, day: str | None, json: bool) -> None:
     """Stop agents when they have used this much. Without an amount, only show the budgets."""
-    reply = client.call("budget.set", task=task or "", day=day or "") if task or day else client.call("budget.get")
-    if json:
-        output.print_json(reply)
+    if task or day:
+        reply = client.fetch(lambda server: server.budget.set(task=task or "", day=day or ""))
     else:
-        _print_budgets(reply)
+        reply = client.fetch(lambda server: server.budget.get())
+    if json:
+        output.print_json(reply.json)
+    else:
+        _print_budgets(reply.result)
 
 
 @app.command("raise", epilog=example("claudebench budget raise t-17"))
@@ -42,18 +46,13 @@ def set_(client: TerminalClient, task: str | None, day: str | None, json: bool) 
 @with_creating_client
 def raise_(client: TerminalClient, name: str) -> None:
     """Give a task, or today, its full budget again."""
-    limit = client.call("budget.raise", id=name)["limit"]
+    limit = client.budget.raise_(name).limit
     state = f"you have set no limit for {name}" if limit == "none" else f"the limit is now {limit}"
     output.print_text(f"{state}; workers resume automatically, ask other agents to continue")
 
 
-def _print_budgets(reply: dict[str, Any]) -> None:
-    """Print the budgets in a reply of `budget.get`, and how much of each is used."""
-    from msgspec import convert
-
-    from claudebench.client.generated.types import BudgetList
-
-    budget_list = convert(reply, BudgetList)
+def _print_budgets(budget_list: BudgetList) -> None:
+    """Print the budgets, and how much of each is used."""
     lines = [
         f"{_member_prefix(budget.member)}{Amount.parse(budget.limit)} for each {budget.id}"
         for budget in budget_list.budgets
@@ -62,16 +61,16 @@ def _print_budgets(reply: dict[str, Any]) -> None:
         hint = f"; to continue: {use.next_step}" if use.used >= use.limit else ""
         lines.append(_member_prefix(use.member) + use.notice + hint)
     output.print_text("\n".join(lines) or "no budget is set; see: claudebench budget set --help")
-    print_uncounted(reply)
+    print_uncounted(budget_list)
 
 
-def print_uncounted(reply: dict[str, Any]) -> None:
-    """Print the agents in a reply of `budget.get` that a budget cannot stop."""
+def print_uncounted(budget_list: BudgetList) -> None:
+    """Print the agents that a budget cannot stop."""
     from msgspec import convert
 
     from claudebench.core.protection import ProtectionGap
 
-    for gap in convert(reply.get("uncounted", []), list[ProtectionGap]):
+    for gap in convert(budget_list.uncounted, list[ProtectionGap], from_attributes=True):
         output.print_note(gap.describe())
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from time import localtime, strftime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal, get_args
 
 import click
 
@@ -19,17 +19,22 @@ if TYPE_CHECKING:
     from claudebench.agents.domains.usage.model import AgentLimit, UsageRow
     from claudebench.cli.client import TerminalClient
 
-GROUPS = ("day", "workspace", "member", "agent", "model", "session", "subagent", "task")
+UsageGroup = Literal["day", "workspace", "member", "agent", "model", "session", "subagent", "task"]
 TASKS_SHOWN = 5
 MINUTES_PER_DAY = 1440
 
 
 @click.command(epilog=example("claudebench usage --by day --by model --days 7"))
-@click.option("--by", type=click.Choice(GROUPS), multiple=True, help="Print a row for each of these. Can be repeated.")
+@click.option(
+    "--by",
+    type=click.Choice(get_args(UsageGroup)),
+    multiple=True,
+    help="Print a row for each of these. Can be repeated.",
+)
 @click.option("--days", metavar="N", default=1, help="Number of days up to today, at most 90 [default: 1].")
 @server_options
 @json_option
-def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
+def usage(by: tuple[UsageGroup, ...], days: int, json: bool, **server: Any) -> None:
     """Show the tokens that agents have used in all repositories, and their estimated cost."""
     # `server` holds the connection options, such as --url and --workspace.
     from msgspec import convert
@@ -38,32 +43,38 @@ def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
     from claudebench.cli.client import connect
 
     client = connect(**server)
-    scope = {"days": days, "allWorkspaces": not server["workspace"]}
+    all_workspaces = not server["workspace"]
     if {"session", "subagent", "task"}.intersection(by):  # ids such as t-1 are unique only within a workspace
         by = ("workspace", *by)
     groups = list(dict.fromkeys(by))
-    reply = client.call("usage.list", by=groups or ["agent"], **scope)
+
+    def fetch_usage(columns: list[UsageGroup]) -> Any:
+        return client.fetch(
+            lambda commands: commands.usage.list(by=columns, days=days, all_workspaces=all_workspaces)
+        ).json
+
+    reply = fetch_usage(groups or ["agent"])
     if json:
         output.print_json(reply)
         return
-    report = convert(reply, UsageList)
+    report = convert(reply, UsageList)  # the server's own type, whose rows can describe themselves
     if groups:
         _print_groups(client, groups, report.rows)
     else:
         agents = " · ".join(_describe_agent(row, report.limits) for row in report.rows)
         _print_line("today" if days == 1 else f"{days} days", report.total, agents)
-        tasks_reply = client.call("usage.list", by=["workspace", "task"], **scope)
+        tasks_reply = fetch_usage(["workspace", "task"])
         _print_tasks(client, convert(tasks_reply, UsageList).rows)
     for reason in report.total.unknown:
         output.print_note(f"some usage is unknown: {reason}; see claudebench doctor")
     if report.total.unpriced and "model" not in by:
         output.print_note("some requests have no price; to see their models: claudebench usage --by model")
-    print_uncounted(client.call("budget.get"))
+    print_uncounted(client.budget.get())
 
 
-def _print_groups(client: TerminalClient, by: list[str], rows: list[UsageRow]) -> None:
+def _print_groups(client: TerminalClient, by: list[UsageGroup], rows: list[UsageRow]) -> None:
     """Print a table with a column for each name in `by`, followed by the counts and the cost."""
-    workspace_names = short_names(client, [row.group for row in rows] if "workspace" in by else [])
+    workspace_names = short_names(client, [row.group["workspace"] for row in rows] if "workspace" in by else [])
     lines = []
     for row in rows:
         labels = {column: row.group[column] or "-" for column in by}
@@ -80,15 +91,15 @@ def _print_tasks(client: TerminalClient, rows: list[UsageRow]) -> None:
     """Print the most expensive tasks, each with its workspace, status and text."""
     task_rows = [row for row in rows if row.group["task"]]
     task_rows.sort(key=lambda row: (row.microdollars, row.total), reverse=True)
-    workspace_names = short_names(client, [row.group for row in task_rows])
+    workspace_names = short_names(client, [row.group["workspace"] for row in task_rows])
     for row in task_rows[:TASKS_SHOWN]:
         workspace = row.group["workspace"]
         task_id = row.group["task"]
         client.select_workspace(workspace)
         description = "deleted"
         with suppress(NotFound):
-            task = client.call("task.get", id=task_id)
-            description = f"{task['status']}: {task['text']}"
+            task = client.task.get(task_id)
+            description = f"{task.status}: {task.text}"
         _print_line(task_id, row, f"{workspace_names[workspace]}, {description}")
 
 
@@ -101,7 +112,7 @@ def _describe_agent(row: UsageRow, limits: list[AgentLimit]) -> str:
     """Return an agent's usage and subscription limits: `codex $1.20 (62 % of its 5-hour limit, resets 14:00)`."""
     agent = row.group["agent"]
     name = KNOWN_AGENTS[agent].program if agent in KNOWN_AGENTS else agent
-    amount = row.describe_cost().removeprefix("about ") if row.microdollars else row.describe_tokens("tokens")
+    amount = row.describe_cost(is_brief=True) if row.microdollars else row.describe_tokens("tokens")
     text = f"{name} {amount}"
     for limit in limits:
         if limit.agent == agent:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, cast
 
 import pytest
+from msgspec import convert
 from msgspec.structs import replace
 from tests.support.sample_changes import PULL_URL, add_pull_request
 
 from claudebench.cli.commands.task import print_explanation
+from claudebench.client.generated.types import TaskExplanation
 from claudebench.client.records.change import LineComment
 from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestState
 from claudebench.client.typed_calls import ForwardedCommands
@@ -54,7 +56,7 @@ async def test_a_waiting_task_names_the_pull_request(team: Team, capsys: pytest.
     await user.call("issue.import", repository="r", number=1, url="https://forge.example/1", title="a", author="b")
 
     for task_id in ("t-1", "t-2", "t-3"):
-        print_explanation(await user.call("task.why", id=task_id))
+        print_explanation(convert(await user.call("task.why", id=task_id), TaskExplanation))
     printed = capsys.readouterr().out
     assert f"Pull request: {PULL_URL} (open, CI passed)" in printed
     assert f"It waits for the merge of {PULL_URL}." in printed

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import dis
 import inspect
 from functools import partial
+from itertools import pairwise
 from types import CodeType
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
 
 GUARD = Guard(builtin_rules())
 OPERATOR_COMMANDS = {command.name for command in COMMANDS if command.needs_person}
+COMMAND_BY_METHOD = {tuple(name.replace(".", " ", 1).replace(".", "_").split()): name for name in OPERATOR_COMMANDS}
+"""The names in a typed call, such as `event` and `dead_retry` for `event.dead.retry`."""
 WITHOUT_SERVER = (
     "restart",
     "logs",
@@ -71,9 +75,12 @@ def _walk(command: click.Command, name: str = "") -> Iterator[tuple[str, click.C
 
 
 def _texts(code: CodeType, names: dict[str, Any], seen: set[CodeType]) -> Iterator[object]:
-    """Yield the constants of a function, and of the functions of its module that it uses."""
+    """Yield the constants and typed calls of a function, and of the functions of its module that it uses."""
     seen.add(code)
     yield from code.co_consts
+    for first, second in pairwise(dis.get_instructions(code)):
+        if {first.opname, second.opname} <= {"LOAD_ATTR", "LOAD_METHOD"}:
+            yield COMMAND_BY_METHOD.get((first.argval, second.argval.removesuffix("_")))
     used = [names[name].__code__ for name in code.co_names if getattr(names.get(name), "__globals__", None) is names]
     for each in {*used, *(const for const in code.co_consts if isinstance(const, CodeType))} - seen:
         yield from _texts(each, names, seen)

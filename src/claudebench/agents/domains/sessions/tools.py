@@ -6,6 +6,7 @@ that this session has the task. The docstrings are what the models read, and wha
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from typing import TYPE_CHECKING
 
@@ -127,11 +128,12 @@ async def next_task(
     You get the most urgent free task, and no other agent gets it. Call this when the user asks for the next task, or
     before you start work that may be on the list. If you have a task already, you get it again with all comments on it.
     """
-    stop = (
-        halts.find(context.workspace, context.identity.member) or (await halts.check_budgets(context.commands)).reached
-    )
+    halt = halts.find(context.workspace, context.identity.member)
+    if halt and not _is_model(context):
+        halt = dataclasses.replace(halt, by=halt.by or "the operator")  # a model knows them as "the user"
+    stop = halt or (await halts.check_budgets(context.commands)).reached
     if stop:
-        return tool_model.TakenTask(hint=f"No task can be taken: {stop.notice}. Answer the user now.")
+        return _no_task(context, f"No task can be taken: {stop.notice}.", "Answer the user now.")
     # An agent that a worker has started always gets that worker's task.
     if worker_task := await _worker_task(context, sessions):
         task = await context.commands.task.get(worker_task)
@@ -146,7 +148,7 @@ async def next_task(
     n = task_number(request.id) if request.id else None
     taken = context.record_change(await tasks.take(_session_origin(context), n, keep_going=request.keep_going))
     if isinstance(taken, NoFreeTask):
-        return tool_model.TakenTask(hint=_explain_no_free_task(taken))
+        return _no_free_task(context, taken)
     return tool_model.TakenTask(
         id=taken.task.id,
         text=without_headings(taken.task.text),
@@ -315,13 +317,20 @@ def _describe_delivery(written: WrittenText) -> str:
     )
 
 
-def _explain_no_free_task(counts: NoFreeTask) -> str:
+def _no_task(context: Context, fact: str, advice: str) -> tool_model.TakenTask:
+    """Return the result without a task. Only a model gets the `advice`, which is of no use in a terminal."""
+    return tool_model.TakenTask(hint=f"{fact} {advice}" if _is_model(context) else fact)
+
+
+def _is_model(context: Context) -> bool:
+    return context.caller.transport == "mcp"
+
+
+def _no_free_task(context: Context, counts: NoFreeTask) -> tool_model.TakenTask:
     if not counts.pending and not counts.in_progress:
-        return "The list is empty. Answer the user, or add work with add_tasks."
-    return (
-        f"No task is free now: {counts.in_progress} in progress, {counts.pending} waiting for other tasks or agents. "
-        "Answer the user, or call list_tasks to see them."
-    )
+        return _no_task(context, "The list is empty.", "Answer the user, or add work with add_tasks.")
+    fact = f"No task is free now: {counts.in_progress} in progress, {counts.pending} waiting for other tasks or agents."
+    return _no_task(context, fact, "Answer the user, or call list_tasks to see them.")
 
 
 def _files_by_agent(leases: Iterable[PathLease]) -> list[tool_model.AgentFiles]:

@@ -102,12 +102,12 @@ class UsageRow(msgspec.Struct, rename="camel"):
             return UNKNOWN
         return f"{format_number(self.total)}{'+' if self.unknown else ''} {unit}".rstrip()
 
-    def describe_cost(self) -> str:
-        """Return `about $6.20`, with `+` if requests or prices are missing, or `cost unknown`."""
+    def describe_cost(self, *, is_brief: bool = False) -> str:
+        """Return `about $6.20` (in brief `$6.20`), with `+` if requests or prices are missing, or `cost unknown`."""
         is_incomplete = bool(self.unknown or self.unpriced)
         if is_incomplete and not self.microdollars:
             return format_cost(None)
-        cost = format_cost(self.microdollars / MICRODOLLARS_PER_DOLLAR)
+        cost = format_cost(self.microdollars / MICRODOLLARS_PER_DOLLAR, is_brief=is_brief)
         return f"{cost}+" if is_incomplete else cost
 
 

@@ -6,9 +6,9 @@ import asyncio
 import time
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from claudebench.cli.client import connect
+from claudebench.cli.client import TerminalClient, connect
 from claudebench.cli.setup.background import load_remembered
 from claudebench.client.address import find_own_server
 from claudebench.core.store.address import StoreAddress
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.base.settings import Settings
+    from claudebench.client.generated.types import Health
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.datadir import LockHolder
 
@@ -61,19 +62,13 @@ class Installation:
         """Return a command with the option that makes it reach this server."""
         return f"{command} --url {self.url}" if self.requested_url else command
 
-    def call(self, command: str, workspace: str | None = None, **params: Any) -> dict[str, Any]:
-        """Call a command of the server, with `params` as the fields of its request.
-
-        Raises:
-            Unavailable: no server answers.
-        """
-        client = connect(self.url, workspace, self.token_file, timeout_s=REPLY_WITHIN_S, may_create=True)
-        answer: dict[str, Any] = client.call(command, **params)
-        return answer
+    def connect(self, workspace: str | None = None) -> TerminalClient:
+        """Return a client of the server. Its calls raise Unavailable if no server answers."""
+        return connect(self.url, workspace, self.token_file, timeout_s=REPLY_WITHIN_S, may_create=True)
 
     @cached_property
-    def health(self) -> dict[str, Any]:
-        return self.call("system.health")
+    def health(self) -> Health:
+        return self.connect().system.health()
 
     @cached_property
     def holder(self) -> LockHolder | None:

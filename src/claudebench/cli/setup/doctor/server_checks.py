@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench import __version__
 from claudebench.base.identity import CHECKOUT_ROLE_PREFIX
@@ -19,6 +19,7 @@ from claudebench.errors import ClaudeBenchError, Unauthorized, Unavailable, coun
 
 if TYPE_CHECKING:
     from claudebench.cli.setup.doctor.installation import Installation
+    from claudebench.client.generated.types import UnservedTasks
 
 CLOCK_ERROR_S = 5.0
 CLOCK_WARNING_S = 0.5
@@ -42,7 +43,7 @@ def check_server(installation: Installation) -> Finding:
         fix = "" if is_shared_server else "claudebench up --detach"
         should_be_running = installation.holder is not None or not is_own_server or is_shared_server
         return Finding("error" if should_be_running else "warning", failure.message, fix)
-    if reasons := list(health.get("reasons", {}).values()):
+    if reasons := list(health.reasons.values()):
         # The server is unhealthy. Offer the commands that its reasons quote as the fix, except the doctor itself.
         commands = []
         for reason in reasons:
@@ -50,31 +51,31 @@ def check_server(installation: Installation) -> Finding:
             if command and not command.startswith("claudebench doctor"):
                 commands.append(installation.client_command(command))
         return error(" ".join(reasons), "; ".join(commands) or f"curl {url}/health")
-    if health.get("paused"):
+    if health.paused:
         return warning(
-            f"webhooks, subscribers and schedules are paused: {health['paused']}",
+            f"webhooks, subscribers and schedules are paused: {health.paused}",
             installation.client_command("claudebench event delivery resume"),
             why="they send nothing",
         )
-    if health["version"] != __version__:
-        message = f"{url} runs version {health['version']}, but {__version__} is installed"
+    if health.version != __version__:
+        message = f"{url} runs version {health.version}, but {__version__} is installed"
         return warning(message, "install the same version here and there, and restart the server")
-    return ok(f"{url} is {health['status']}")
+    return ok(f"{url} is {health.status}")
 
 
 def check_halts(installation: Installation) -> Finding:
     """Warn if `claudebench halt` is in force, and suggest the command that ends the first halt."""
     try:
-        halts = installation.call("agent.list_halts")["halts"]
+        halts = installation.connect().agent.list_halts().halts
     except Unavailable:
         return ok("unknown, because no server answers")
     if not halts:
         return ok("none")
-    workspace = halts[0]["workspace"]
-    reason = halts[0]["reason"]
+    workspace = halts[0].workspace
+    reason = halts[0].reason
     message = f"a user has halted {halted_agents(workspace)}"
     command = resume_command(workspace)
-    if member := halts[0].get("member"):
+    if member := halts[0].member:
         message = f"{member} has halted their own agents"
         command = f"{command} --member {member}"
     return warning(f"{message}: {reason}", installation.client_command(command))
@@ -84,42 +85,42 @@ def check_tasks(installation: Installation) -> Finding:
     """Warn about stuck tasks: those that no instance can take, dead letters, and blocked tasks."""
     workspace = default_workspace()
     try:
-        backlog = installation.call("task.backlog", workspace)
+        backlog = installation.connect(workspace).task.backlog()
     except Unavailable:
         return ok("unknown, because no server answers")
-    if backlog["unserved"]:
-        longest_waiting = max(backlog["unserved"], key=lambda queue: queue["waitingMs"])
+    if backlog.unserved:
+        longest_waiting = max(backlog.unserved, key=lambda queue: queue.waiting_ms)
         return _describe_unserved(longest_waiting, workspace)
-    if backlog["deadLetters"]:
+    if backlog.dead_letters:
         list_command = installation.client_command(f"claudebench task list --status failed --workspace {workspace}")
         return warning(
-            f"in workspace {workspace}, {backlog['deadLetters']} tasks failed too often",
+            f"in workspace {workspace}, {backlog.dead_letters} tasks failed too often",
             f"{list_command}, then retry or delete them",
         )
-    if backlog["blocked"]:
+    if backlog.blocked:
         list_command = installation.client_command(f"claudebench task list --status blocked --workspace {workspace}")
         return warning(
-            f"in workspace {workspace}, {backlog['blocked']} tasks wait for a failed or cancelled task",
+            f"in workspace {workspace}, {backlog.blocked} tasks wait for a failed or cancelled task",
             f"{list_command}, then cancel them or retry what they wait for",
         )
-    return ok(f"{backlog['pending']} pending, {backlog['inProgress']} in progress in workspace {workspace}")
+    return ok(f"{backlog.pending} pending, {backlog.in_progress} in progress in workspace {workspace}")
 
 
-def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
+def _describe_unserved(queue: UnservedTasks, workspace: str) -> Finding:
     """Return a warning about tasks that no live instance can take, naming the kind of worker that they need."""
-    waiting = f"{queue['tasks']} tasks in workspace {workspace} wait"
-    if any(role.startswith(CHECKOUT_ROLE_PREFIX) for role in queue["requires"]):
+    waiting = f"{queue.tasks} tasks in workspace {workspace} wait"
+    if any(role.startswith(CHECKOUT_ROLE_PREFIX) for role in queue.requires):
         return warning(
             f"{waiting}: they are the open todos of a session that has ended",
             'open an agent in its checkout and write: "take the next task", or cancel them',
         )
     needs = []
-    if "type" in queue:
-        needs.append(f"the type {queue['type']}")
-    if queue["requires"]:
-        needs.append(f"the roles {', '.join(queue['requires'])}")
-    if "agent" in queue:
-        needs.append(f"the agent {queue['agent']}")
+    if queue.type:
+        needs.append(f"the type {queue.type}")
+    if queue.requires:
+        needs.append(f"the roles {', '.join(queue.requires)}")
+    if queue.agent:
+        needs.append(f"the agent {queue.agent}")
     if not needs:
         return warning(
             f"{waiting}, and no agent is running there", 'open an agent there, and write: "take the next task"'
@@ -131,44 +132,44 @@ def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
 def check_undo(installation: Installation) -> Finding:
     """Report the disk usage of the undo snapshots, or their problems, which the server words as `PROBLEM; FIX`."""
     try:
-        status = installation.call("undo.status")
+        status = installation.connect().undo.status()
     except Unavailable:
         return ok("unknown, because no server answers")
     except Unauthorized as error:
         if error.data.get("reason") == "session":
             return ok("unknown, because an agent has started this command")
-        status = {"isLocal": False}  # for the user's own server, the client would have found the operator token
-    if not status["isLocal"]:
+        status = None  # for the user's own server, the client would have found the operator token
+    if not status or not status.is_local:
         return ok("no undo with a server on another machine, or of another user")
-    if status["problems"]:
+    if status.problems:
         problems = []
         fixes = []
-        for message in status["problems"]:
+        for message in status.problems:
             problem, _, fix = message.rpartition("; ")
             problems.append(problem)
             fixes.append(fix)
         return warning("; ".join(problems), "; ".join(dict.fromkeys(fixes)))
-    used = f"{status['bytes'] / MB:,.1f} of at most {status['bytesMax'] / MB:,.0f} MB in {status['folder']}"
-    return ok(f"{'on' if status['isOn'] else 'off'}; {used}, kept for {count_noun(status['days'], 'day')}")
+    used = f"{status.bytes / MB:,.1f} of at most {status.bytes_max / MB:,.0f} MB in {status.folder}"
+    return ok(f"{'on' if status.is_on else 'off'}; {used}, kept for {count_noun(status.days, 'day')}")
 
 
 def check_usage(installation: Installation) -> Finding:
     """Warn if some of today's token usage could not be counted, or has no price."""
     try:
-        rows = installation.call("usage.list", by=["workspace", "session", "model"], allWorkspaces=True)["rows"]
+        rows = installation.connect().usage.list(by=["workspace", "session", "model"], all_workspaces=True).rows
     except Unavailable:
         return ok("unknown, because no server answers")
     uncounted = []
     for row in rows:
-        group = row["group"]
-        uncounted += [f"{group['session']} in {group['workspace']}: {reason}" for reason in row["unknown"]]
+        group = row.group
+        uncounted += [f"{group['session']} in {group['workspace']}: {reason}" for reason in row.unknown]
     if uncounted:
         fix = "let the agent save its sessions; on its machine, update claudebench and run claudebench init"
         return warning(f"unknown today for {'; '.join(uncounted[:5])}", fix)
-    if models := sorted({row["group"]["model"] for row in rows if row["unpriced"]}):
+    if models := sorted({row.group["model"] for row in rows if row.unpriced}):
         fix = f'set prices = "{models[0]}=INPUT/OUTPUT" (dollars for 1 M tokens) for the server, and restart it'
         return warning(f"no price for {', '.join(models[:5])}", fix, why="a budget in dollars omits such requests")
-    return ok(f"{count_noun(sum(row['requests'] for row in rows), 'request')} to models counted today")
+    return ok(f"{count_noun(sum(row.requests for row in rows), 'request')} to models counted today")
 
 
 def check_store(installation: Installation) -> Finding:
@@ -191,7 +192,7 @@ def check_durability(installation: Installation) -> Finding:
     """Report how much data a crash or a failover can lose."""
     # Ask the server first, because its options can differ from the local settings.
     try:
-        message = installation.health["durability"]
+        message = installation.health.durability
     except ClaudeBenchError:
         store = installation.store
         if isinstance(store, ClaudeBenchError):

@@ -14,7 +14,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
-from msgspec.structs import asdict
 
 from claudebench.agents.domains.hooks.hooks import HookDecided
 from claudebench.base.machine.caller_name import describe_caller
@@ -242,7 +241,7 @@ class EventRow(NamedTuple):
     @property
     def by(self) -> str:
         """The agent, with its user and machine on a shared server; else `operator`, or ''."""
-        return describe_caller(asdict(self.event)) or self.event.role
+        return describe_caller(self.event.actor, self.event.member, self.event.machine) or self.event.role
 
     @property
     def type_class(self) -> str:
