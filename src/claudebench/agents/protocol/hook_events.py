@@ -91,51 +91,49 @@ def answer_permission_request(result: Json) -> Json:
     return {"hookSpecificOutput": {"hookEventName": "PermissionRequest", "decision": decision}}
 
 
-def read_event(name: str, event: Json, agent: str) -> HookCall:  # noqa: C901 - one case for each event
+def read_event(name: str, event: Json, agent: str) -> HookCall:
     """Return the command for an event that needs no decision. `name` is the name that Claude Code gives the event."""
-    params: Json = {}
+    if name == "PostToolUse":
+        return _read_tool_result(event, agent)
+    if name == "PostToolUseFailure":
+        return _build_post_tool(event, agent, result={"error": event.get("error")})
+    command, params = _read_session_event(name, event)
+    return build_call(command, event, agent, **params)
+
+
+def _read_session_event(name: str, event: Json) -> tuple[str, Json]:
+    """Return the command and its parameters for an event that is not about a tool call."""
     match name:
-        case "PostToolUse":
-            command, params = _read_tool_result(event)
-        case "PostToolUseFailure":
-            command = "hook.post_tool"
-            params = {"tool": event.get("tool_name"), "result": {"error": event.get("error")}}
         case "UserPromptSubmit":
-            command = "hook.user_prompt"
-            params = {"prompt": event.get("prompt"), "context": {"source": event.get("source")}, **_read_turn(event)}
+            context = {"source": event.get("source")}
+            return "hook.user_prompt", {"prompt": event.get("prompt"), "context": context, **_read_turn(event)}
         case "SessionStart":
             source = event.get("source")
-            command = "hook.session_start"
-            params = {"source": source if source in SESSION_SOURCES else "startup"}
+            return "hook.session_start", {"source": source if source in SESSION_SOURCES else "startup"}
         case "SessionEnd":
-            command = "hook.session_end"
-            params = {"reason": event.get("reason")}
+            return "hook.session_end", {"reason": event.get("reason")}
         case "SubagentStop":
-            command = "hook.subagent_end"
+            return "hook.subagent_end", {}
         case "Stop":
-            command = "hook.stop"
-            params = {"continued": event.get("stop_hook_active") is True, **_read_turn(event)}
             running = event.get("background_tasks")
-            if isinstance(running, list):
-                params["backgroundTasks"] = len(running)
+            background = {"backgroundTasks": len(running)} if isinstance(running, list) else {}
+            return "hook.stop", {"continued": event.get("stop_hook_active") is True, **_read_turn(event), **background}
         case "FileChanged":
-            command = "hook.file_changed"
-            params = {"path": event.get("file_path")}
+            return "hook.file_changed", {"path": event.get("file_path")}
         case "TaskCompleted":
             todo = _todo({**event, "id": event.get("task_id"), "status": "completed"}, "task_subject")
-            command = "hook.todo_change"
-            params = {"todos": [todo]}
+            return "hook.todo_change", {"todos": [todo]}
         case _:
             native_name = str(name_of(event))[:EVENT_NAME_MAX]
-            command = "hook.event"
-            params = {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
-    exited = None
-    if command == "hook.post_tool":
-        # The input is needed only to identify a call that has no id.
-        params["params"] = None if event.get("tool_use_id") else event.get("tool_input")
-        params["ranMs"] = event.get("duration_ms")
-        exited = _read_exit(event, agent)
-    return HookCall(command, build_call(command, event, agent, **params).params, exited)
+            return "hook.event", {"event": native_name, "bytes": len(_encode(event)), **_read_turn(event)}
+
+
+def _build_post_tool(event: Json, agent: str, **outcome: Any) -> HookCall:
+    """Return the command for a tool call that has ended, with the fields in `outcome`."""
+    tool_input = None if event.get("tool_use_id") else event.get("tool_input")  # it identifies a call without an id
+    fields = {"tool": event.get("tool_name"), **outcome, "params": tool_input, "ranMs": event.get("duration_ms")}
+    call = build_call("hook.post_tool", event, agent, **fields)
+    return HookCall(call.command, call.params, _read_exit(event, agent))
 
 
 def _read_exit(event: Json, agent: str) -> tuple[str, bool] | None:
@@ -165,8 +163,8 @@ def _read_turn(event: Json) -> Json:
     return {"turnId": turn[:EVENT_NAME_MAX]} if isinstance(turn, str) else {}
 
 
-def _read_tool_result(event: Json) -> tuple[str, Json]:
-    """Return the command and its parameters for a tool that has run.
+def _read_tool_result(event: Json, agent: str) -> HookCall:
+    """Return the command for a tool that has run.
 
     A tool that writes the agent's todo list gets a todo command. `goesOn` marks a call that continues in the
     background.
@@ -174,10 +172,10 @@ def _read_tool_result(event: Json) -> tuple[str, Json]:
     todos = _todos_of(event)
     if todos is not None:
         command = "hook.todo_write" if event.get("tool_name") in _TODO_LISTS else "hook.todo_change"
-        return command, {"todos": todos}
+        return build_call(command, event, agent, todos=todos)
     result = event.get("tool_response")
     background = {"goesOn": True} if isinstance(result, dict) and result.get("backgroundTaskId") else {}
-    return "hook.post_tool", {"tool": event.get("tool_name"), "result": "" if result is None else result, **background}
+    return _build_post_tool(event, agent, result="" if result is None else result, **background)
 
 
 def _todos_of(event: Json) -> list[Json] | None:

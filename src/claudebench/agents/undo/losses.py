@@ -18,6 +18,7 @@ import os
 import re
 import string
 from contextlib import suppress
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import cached_property
 from stat import S_ISREG
@@ -76,41 +77,61 @@ def is_small_edit(journal: Journal, call: RunningCall, changes: list[SavedChange
     return True
 
 
+@dataclass(slots=True)
+class LostWork:
+    """What a call has destroyed: the number of uncommitted lines by path, and the changes of unsaved files."""
+
+    lines: dict[bytes, int]
+    unsaved: list[SavedChange]
+
+    def add_checkout(self, finder: LossFinder) -> None:
+        self.unsaved += finder.find_unsaved()
+        self.lines |= finder.count_lost_lines()
+
+    def leave_out(self, paths: set[bytes]) -> None:
+        self.lines = {path: lines for path, lines in self.lines.items() if path not in paths}
+        self.unsaved = [change for change in self.unsaved if change.path not in paths]
+
+    def describe(self, root: bytes, doubtful: set[bytes]) -> CallLoss | None:
+        """Return the loss, or None if it is too little. Somebody else may have changed the `doubtful` paths."""
+        lines = self.lines if sum(self.lines.values()) >= REPORTED_LINES_MIN else {}
+        is_certain = not doubtful.issuperset([*lines, *(change.path for change in self.unsaved)])
+        if lines and self.unsaved:
+            return CallLoss(f"{_name_work(lines, root)}, and {_name_unsaved(self.unsaved, root)}", "part", is_certain)
+        if self.unsaved:
+            return CallLoss(_name_unsaved(self.unsaved, root), "nothing", is_certain)
+        return CallLoss(_name_work(lines, root), "all", is_certain) if lines else None
+
+
 def describe_loss(
     journal: Journal, call: RunningCall, changes: list[SavedChange], *, is_background: bool = False
 ) -> CallLoss | None:
     """Describe what a call's changes (newest first) have destroyed. Return None if it is too little to report."""
     root = call.roots[0]
-    deleted_git_dir = any(change.path == root + b"/.git" and change.new == ABSENT for change in changes)
-    if deleted_git_dir or any(history.find_lost_objects(journal, changes, lost=[])):
-        if is_background:  # most likely, the user has removed a worktree or run `git gc`
-            return None
-        return _describe_lost_repository(journal, changes, root)
-    if any(change.path.endswith(b"/refs/stash") and change.new != ABSENT for change in changes):
-        return None  # the work was stashed
+    if _has_lost_repository(journal, changes, root):
+        # In the background, the user has most likely removed a worktree or run `git gc`.
+        return None if is_background else _describe_lost_repository(journal, changes, root)
+    if _has_stashed(changes):
+        return None
 
-    lost_lines: dict[bytes, int] = {}
-    unsaved: list[SavedChange] = []
+    lost = LostWork(lines={}, unsaved=[])
     for checkout in call.roots:
         with suppress(Exception), CommittedFiles(os.fsdecode(checkout)) as commits:  # damage can raise any error
-            finder = LossFinder(journal, call, changes, checkout, commits)
-            unsaved += finder.find_unsaved()
-            lost_lines |= finder.count_lost_lines()
-
+            lost.add_checkout(LossFinder(journal, call, changes, checkout, commits))
     doubtful = {change.path for change in changes if change.is_unclear and not call.discards(change.path)}
     if not is_background and call.is_sure and not journal.read_value("SELECT ? IN confirmed_calls", call.id):
         # The call may have ended long ago, so the user is the likely author of what it does not name.
-        lost_lines = {path: lines for path, lines in lost_lines.items() if path not in doubtful}
-        unsaved = [change for change in unsaved if change.path not in doubtful]
-    if sum(lost_lines.values()) < REPORTED_LINES_MIN:
-        lost_lines = {}
+        lost.leave_out(doubtful)
+    return lost.describe(root, doubtful)
 
-    is_certain = not doubtful.issuperset([*lost_lines, *(change.path for change in unsaved)])
-    if lost_lines and unsaved:
-        return CallLoss(f"{_name_work(lost_lines, root)}, and {_name_unsaved(unsaved, root)}", "part", is_certain)
-    if unsaved:
-        return CallLoss(_name_unsaved(unsaved, root), "nothing", is_certain)
-    return CallLoss(_name_work(lost_lines, root), "all", is_certain) if lost_lines else None
+
+def _has_lost_repository(journal: Journal, changes: list[SavedChange], root: bytes) -> bool:
+    deleted_git_dir = any(change.path == root + b"/.git" and change.new == ABSENT for change in changes)
+    return deleted_git_dir or any(history.find_lost_objects(journal, changes, lost=[]))
+
+
+def _has_stashed(changes: list[SavedChange]) -> bool:
+    return any(change.path.endswith(b"/refs/stash") and change.new != ABSENT for change in changes)
 
 
 def _describe_lost_repository(journal: Journal, changes: list[SavedChange], root: bytes) -> CallLoss:

@@ -67,7 +67,7 @@ class Dispatcher:
     def is_query(self, name: str) -> bool:
         return self.registry.is_query(name)
 
-    async def dispatch(self, name: str, params: bytes | msgspec.Raw, caller: Caller) -> CommandResult:  # noqa: C901
+    async def dispatch(self, name: str, params: bytes | msgspec.Raw, caller: Caller) -> CommandResult:
         """Run a command; `params` is the JSON of its request.
 
         Raises:
@@ -79,9 +79,8 @@ class Dispatcher:
             caller = _with_own_names(caller)
         command = bound.command
         metadata = caller.metadata
-        turn = caller.turn  # the call's place in the order of its batch; None outside a batch
         is_from_client = bool(caller.transport)  # a call inside the server has no transport
-        with begin_command(name, caller.workspace, metadata.traceparent, is_only=turn is None) as span:
+        with begin_command(name, caller.workspace, metadata.traceparent, is_only=caller.turn is None) as span:
             agent = metadata.instance_id or metadata.session_id
             if span is not NO_SPAN and is_from_client and agent:
                 span.add(agent=agent)
@@ -89,28 +88,10 @@ class Dispatcher:
             started = perf_counter_ns()
             code = 0
             try:
-                request = _accept(bound, params, context)
-                if caller.is_staged and is_from_client:
-                    await next_stage()
-                if who.task and is_from_client:
-                    request = await self._limit_to_task(request, caller)
-                if command.policy.cache and is_from_client:
-                    return await self._run_shared(bound, request, caller)
-                arguments = (request, context)
-                call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_from_client)
-                function = partial(bound.call, request, context)
-                result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
-                is_masked = command.right == "read" or who.is_phone  # the reply to an answer contains its task
-                if is_masked and is_from_client and self._mask and not _may_see_secrets(name, result, who):
-                    result = await self._mask(result, name)
-                return CommandResult(result, context.position)
+                return await self._run(name, bound, params, context)
             except ClaudeBenchError as error:
                 code = error.code
-                record_failure(code)
-                if error.outcome == "not_done" and (context.position or context.has_changed):
-                    error.outcome = "unknown"  # not `done`: the handler may have had further changes to make
-                if self._security_events:
-                    self._security_events.record_denied_command(name, caller, error)
+                self._note_failure(name, error, context)
                 raise
             except Exception as error:
                 code = Internal.code
@@ -120,6 +101,38 @@ class Dispatcher:
                 bound.instrument.finish(started + context.waited_ns, caller.workspace, metadata.traceparent, code)
                 if who.role in PERSONS and command.needs_person and self._security_events and is_from_client:
                     self._security_events.record_operator_command(name, caller, code, changes=command.changes)
+
+    async def _run(
+        self, name: str, bound: BoundCommand, params: bytes | msgspec.Raw, context: Context
+    ) -> CommandResult:
+        """Validate a call, run its handler under the command's policy, and mask the result for a client."""
+        request = _accept(bound, params, context)
+        caller = context.caller
+        who = caller.identity
+        is_from_client = bool(caller.transport)
+        if is_from_client:
+            if caller.is_staged:
+                await next_stage()
+            if who.task:
+                request = await self._limit_to_task(request, caller)
+            if bound.command.policy.cache:
+                return await self._run_shared(bound, request, caller)
+        call = PolicyCall(caller.workspace, caller.limit_key, who.role, (request, context), is_limited=is_from_client)
+        function = partial(bound.call, request, context)
+        turn = caller.turn  # the call's place in the order of its batch; None outside a batch
+        result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
+        is_masked = bound.command.right == "read" or who.is_phone  # the reply to an answer contains its task
+        if is_masked and is_from_client and self._mask and not _may_see_secrets(name, result, who):
+            result = await self._mask(result, name)
+        return CommandResult(result, context.position)
+
+    def _note_failure(self, name: str, error: ClaudeBenchError, context: Context) -> None:
+        """Record a command's error, and correct its outcome if the handler had already changed something."""
+        record_failure(error.code)
+        if error.outcome == "not_done" and (context.position or context.has_changed):
+            error.outcome = "unknown"  # not `done`: the handler may have had further changes to make
+        if self._security_events:
+            self._security_events.record_denied_command(name, context.caller, error)
 
     async def _limit_to_task(self, request: Any, caller: Caller) -> Any:
         """Restrict a request to the task attempt for which the caller's token was issued, or raise `Unauthorized`."""

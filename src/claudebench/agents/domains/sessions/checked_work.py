@@ -107,45 +107,60 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
 
     `leased` maps each path to the Unix time at which its lease began.
     """
-    result: WorkFacts = {"files": [*leased], "check": "unchecked"}
-    check = ""
+    facts = _find_changes(top, leased)
+    if not facts["files"]:
+        return {}, ""
+    check, folder = _find_check(top, facts["files"])
+    if not check:
+        return facts, ""
+    check_runs = (command for command in reversed(commands) if is_check(command.line, command.folder, check, folder))
+    run = next(check_runs, None)
+    if run and run.has_passed and not any(_has_changed(Path(top, path), run) for path in facts["files"]):
+        return facts | {"check": "passed"}, ""
+    # PROOF prints a line on success: Codex reports no exit code.
+    return facts, f"cd {shlex.quote(folder)} && {_without_missing_venv(check, folder)}{PROOF}"
+
+
+def _find_changes(top: str, leased: dict[str, float]) -> WorkFacts:
+    """Return the leased files that have really changed, and the commit if all of them are committed."""
+    facts: WorkFacts = {"files": [*leased], "check": "unchecked"}
     with suppress(Exception):  # the repository can be damaged in any way
         from claudebench.base.machine.commits import CommittedFiles  # noqa: PLC0415 - it would delay the start
 
         with CommittedFiles(top) as commits:
             files = [path for path in leased if not Path(top, path).is_dir()]
-            uncommitted = {path for path in files if commits.differs(path)}
+            uncommitted = set(filter(commits.differs, files))
             # A call that has leased a file can still be denied, and a file can be a temporary one.
-            result["files"] = [
+            facts["files"] = [
                 path for path in files if path in uncommitted or commits.was_committed_since(path, leased[path])
             ]
             if not uncommitted:
-                result["commit"] = commits.repository.head().decode()
-    if not result["files"]:
-        return {}, ""
-    folder = top
-    with suppress(SettingsError):
+                facts["commit"] = commits.repository.head().decode()
+    return facts
+
+
+def _find_check(top: str, files: Sequence[str]) -> tuple[str, str]:
+    """Return the check that covers the files, or '', and the folder in which it runs."""
+    try:
         repository = find_repository(top)
         main = Path(repository.path if repository else top)
         saved = project.load(main)
         # The check of a monorepo's folder proves nothing about files outside it.
-        if saved and all(Path(path).is_relative_to(saved.directory) for path in result["files"]):
-            check = saved.check
-            folder = str(Path(top, saved.directory))
-        else:
-            check = detection.propose(main).check
-    if not check:
-        return result, ""
-    check_runs = (command for command in reversed(commands) if is_check(command.line, command.folder, check, folder))
-    run = next(check_runs, None)
-    if run and run.has_passed and not any(_has_changed(Path(top, path), run) for path in result["files"]):
-        return result | {"check": "passed"}, ""
-    if not Path(folder, ".venv").exists():  # the setup makes it, but only in the worktrees of workers
-        check = check.replace(".venv/bin/python ", "python3 ")
-        if ACTIVATE in check:
-            check = check.replace(f"{ACTIVATE} && ", "").replace("python -m ", "python3 -m ")
-    # PROOF prints a line on success: Codex reports no exit code.
-    return result, f"cd {shlex.quote(folder)} && {check}{PROOF}"
+        if saved and all(Path(path).is_relative_to(saved.directory) for path in files):
+            return saved.check, str(Path(top, saved.directory))
+        return detection.propose(main).check, top
+    except SettingsError:
+        return "", top
+
+
+def _without_missing_venv(check: str, folder: str) -> str:
+    """Make a check use the system's Python if there is no `.venv`, which the setup makes only in workers' worktrees."""
+    if Path(folder, ".venv").exists():
+        return check
+    check = check.replace(".venv/bin/python ", "python3 ")
+    if ACTIVATE in check:
+        return check.replace(f"{ACTIVATE} && ", "").replace("python -m ", "python3 -m ")
+    return check
 
 
 def _has_changed(file: Path, run: EndedCommand) -> bool:

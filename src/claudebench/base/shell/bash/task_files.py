@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
@@ -12,7 +13,7 @@ from claudebench.base.shell.bash.nested_shells import visit_nested_script
 from claudebench.base.shell.bash.written_files import earlier_scripts, texts_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
     from claudebench.base.shell.command_builder import CommandBuilder
     from claudebench.base.shell.visitor import Visitor
@@ -57,11 +58,31 @@ class _Rule(msgspec.Struct):
     recipe: list[str]
 
 
+class _RunnerCall(msgspec.Struct):
+    """What the command line of a task runner selects."""
+
+    files: Sequence[str]
+    tasks: list[str]
+    settings: dict[str, str]  # from `NAME=value` arguments
+    is_package: bool  # the tasks are scripts in a `package.json`
+    skips_local_tasks: bool
+
+
 def follow_tasks(visitor: Visitor, command: CommandBuilder) -> None:
     """Visit the tasks that a task runner starts, if the line wrote their file or `find_scripts` provides it."""
-    default_files = _FILES.get(command.name)
-    if default_files is None:
+    if command.name not in _FILES:
         return
+    call = _read_runner_call(command)
+    for name in call.files:
+        for text in _find_texts(visitor, name, call):
+            lines = _package_scripts(text, call.tasks) if call.is_package else _recipes(text, call.tasks, call.settings)
+            with visitor.state.unchecked_if_uncertain(f"the tasks in {name}"):
+                for line in lines:
+                    visit_nested_script(visitor, line, command)
+
+
+def _read_runner_call(command: CommandBuilder) -> _RunnerCall:
+    default_files = _FILES[command.name]
     words = [word.text for word in command.words]
     named_files = [value for option, value in pairwise(words) if _FILE_OPTION.fullmatch(option)]
     named_files += [match[1] for match in map(_FILE_IN_WORD.fullmatch, words) if match]
@@ -70,18 +91,31 @@ def follow_tasks(visitor: Visitor, command: CommandBuilder) -> None:
         for option, word in pairwise(words)
         if word[:1] != "-" and "=" not in word and not _OPTION_WITH_VALUE.fullmatch(option)
     ]
-    settings = {name: value for name, equals, value in (word.partition("=") for word in words) if equals}
-    for name in named_files or default_files:
-        texts = texts_of(visitor.state.files, name)
-        if not texts and not any(map(_SKIPS_LOCAL_TASKS.fullmatch, words)):
-            texts = [text for _, text in earlier_scripts(visitor, name)]
-            if default_files is not _PACKAGE:  # an unknown target would stand for all of the project's recipes
-                texts = [text for text in texts if _read_makefile(text, settings)[0].keys() >= set(tasks)]
-        for text in texts:
-            lines = _package_scripts(text, tasks) if default_files is _PACKAGE else _recipes(text, tasks, settings)
-            with visitor.state.unchecked_if_uncertain(f"the tasks in {name}"):
-                for line in lines:
-                    visit_nested_script(visitor, line, command)
+    assignments = (word.partition("=") for word in words)
+    return _RunnerCall(
+        files=named_files or default_files,
+        tasks=tasks,
+        settings={name: value for name, equals, value in assignments if equals},
+        is_package=default_files is _PACKAGE,
+        skips_local_tasks=any(map(_SKIPS_LOCAL_TASKS.fullmatch, words)),
+    )
+
+
+def _find_texts(visitor: Visitor, name: str, call: _RunnerCall) -> Sequence[str]:
+    """Return the possible texts of a task file: those that the line wrote, or else those that existed before."""
+    written = texts_of(visitor.state.files, name)
+    if written or call.skips_local_tasks:
+        return written
+    earlier = [text for _, text in earlier_scripts(visitor, name)]
+    if call.is_package:
+        return earlier
+    # An unknown target would stand for all of the project's recipes.
+    return [text for text in earlier if _defines_targets(text, call)]
+
+
+def _defines_targets(makefile: str, call: _RunnerCall) -> bool:
+    rules, _ = _read_makefile(makefile, call.settings)
+    return rules.keys() >= set(call.tasks)
 
 
 def _package_scripts(text: str, words: Sequence[str]) -> Iterator[str]:
