@@ -20,7 +20,7 @@ from claudebench.core.rollback.witness_file import WITNESS_FILE, WitnessFile
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.factory import create_connection
-from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_loss, find_flaws, read_infos
+from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_loss, find_flaws, has_aof, read_infos
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
@@ -109,7 +109,7 @@ class ServerStore:
         infos = await read_infos(self.connection)
         self.durability = describe_loss(self._settings, infos)
         self.is_open = _is_open(address, infos)
-        if NO_AOF in self.durability:
+        if self._settings.redis_url and not has_aof(infos):
             log.warning(NO_AOF, fix="set appendonly to yes in the store")
         await check_schema_version(self.connection)
         if self.blocking is not self.connection:

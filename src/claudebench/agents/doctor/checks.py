@@ -19,6 +19,7 @@ from claudebench.agents.adapters.claude_code import settings_check
 from claudebench.agents.adapters.claude_code.mods import find_overruling_mods
 from claudebench.agents.adapters.codex import settings as codex
 from claudebench.agents.adapters.codex.settings import is_trusted
+from claudebench.agents.adapters.copilot.settings import sandbox_blocks_hooks
 from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.doctor.versions import find_unknown_events_problem, find_version_problem
 from claudebench.agents.programs.light_http import DEFAULT_URL
@@ -64,7 +65,7 @@ def check_sandbox(agent: Agent, home: Path) -> AgentCheck | None:
     A disabled sandbox is the user's choice, and causes no warning.
     """
     program = agent.find_program()
-    if not program or _check_files(agent, agent.user_files(home, ServerLink())):
+    if not program or _find_file_problem(agent.user_files(home, ServerLink())):
         return None
     try:
         state = agent.describe_sandbox(program, home)
@@ -112,9 +113,8 @@ def find_guard_problem(name: str, command: Sequence[str], directory: Path, url: 
     home = Path.home()
     # Skip Claude Code's file of MCP servers, which is large.
     files = [file for file in agent.user_files(home, ServerLink()) if file.name != "servers"]
-    if failed_check := _check_files(agent, files):
-        reason = failed_check.message.split("guarded: ", 1)[-1]
-        return f"{reason}; run: claudebench init --agent {name}"
+    if file_problem := _find_file_problem(files):
+        return f"{file_problem.reason}; run: claudebench init --agent {name}"
     text = "".join(file.read() for file in files)
     url_option = re.search(rf'--agent[\s",]+{name}[\s",]+--url[\s",]+([^\s"]+)', text)
     server = url_option[1] if url_option else DEFAULT_URL
@@ -144,26 +144,33 @@ def _codex_runs_hooks(command: Sequence[str], config: Path, settings_text: str, 
         return False
 
 
-def _check_files(agent: Agent, files: Iterable[SettingsFile]) -> AgentCheck | None:
-    """Return a failed check for the first file that is unreadable, lacks our entries or names a missing program."""
+class SettingsFileProblem(NamedTuple):
+    """Why an agent's settings file does not guard it. `consequence` is '' if the reason states it."""
+
+    level: Literal["warning", "error"]
+    reason: str
+    consequence: str = ""
+
+
+def _find_file_problem(files: Iterable[SettingsFile]) -> SettingsFileProblem | None:
+    """Return the problem of the first file that is unreadable, lacks our entries or names a missing program."""
     for file in files:
         try:
             text = file.read()
         except SettingsError as error:
-            return AgentCheck(agent.program, "warning", f"not guarded: {error}", "claudebench init")
+            return SettingsFileProblem("warning", str(error), "not guarded")
         if file.remove(text) == text:
-            message = f"nothing is guarded: {file.path} has no entry of claudebench"
-            return AgentCheck(agent.program, "warning", message, "claudebench init")
+            return SettingsFileProblem("warning", f"{file.path} has no entry of claudebench", "nothing is guarded")
         if missing := _find_missing_program(text):
-            message = f"its hooks and tools cannot start: {missing} was moved or deleted"
-            return AgentCheck(agent.program, "error", message, "claudebench init")
+            return SettingsFileProblem("error", f"its hooks and tools cannot start: {missing} was moved or deleted")
     return None
 
 
 def _check_settings(agent: Agent, home: Path) -> AgentCheck:
     """Check an agent's settings files, then its client, then the mods of Claude Code."""
-    if problem := _check_files(agent, agent.user_files(home, ServerLink())):
-        return problem
+    if problem := _find_file_problem(agent.user_files(home, ServerLink())):
+        message = f"{problem.consequence}: {problem.reason}" if problem.consequence else problem.reason
+        return AgentCheck(agent.program, problem.level, message, "claudebench init")
     client_check = _check_client(agent, home)
     is_guarded = client_check.level in ("ok", "warning")
     if agent.name == "claude-code" and is_guarded:
@@ -205,10 +212,9 @@ def _check_client(agent: Agent, home: Path) -> AgentCheck:
     if not program:  # its folder is often left from an earlier installation
         return AgentCheck(agent.program, "warning", "set up, not checked: the program is not installed")
     try:
-        if agent.name == "copilot":
+        if agent.name == "copilot" and sandbox_blocks_hooks(home):
             sandbox_state = agent.describe_sandbox(program, home)
-            if sandbox_state.startswith("broken: "):
-                return AgentCheck(agent.program, "error", sandbox_state, "claudebench uninstall --agent copilot")
+            return AgentCheck(agent.program, "error", sandbox_state, "claudebench uninstall --agent copilot")
         failed_check = check(program, home) if check else None
         return failed_check or _check_canary(agent, program, home)
     except (OSError, ValueError, KeyError, SettingsError) as error:

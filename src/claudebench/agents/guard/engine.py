@@ -66,7 +66,7 @@ _MASKED_WORD = re.compile(rf"{re.escape(MASK)}[^\s`]*")
 CACHED_DECISIONS_MAX = 10_000
 CACHED_PARAMS_BYTES_MAX = 4 * 1024  # calls with larger parameters are rarely repeated
 WARNINGS_MAX = 10  # for one check
-UNKNOWN_PATH = "deletes or writes a path that is known only at run time"  # the end of a doubt of the parser
+
 REWRITES_MAX = 4  # for one command line, which limits the recursion for nested wrappers
 FILE_HITS_MAX = 8  # with more hits, `file_use` is not computed, because that matches every hit again
 SCRIPT_QUESTIONS_MAX = 20  # commands of scripts that a question lists
@@ -563,7 +563,7 @@ def _list_doubts(script: ShellScript, context: _DecisionContext) -> Sequence[str
     """Return why a line's effects are unclear. In a sandbox, code can only write files that are not the user's."""
     if not context.is_sandboxed or context.rules.mode == "strict":
         return script.uncertain
-    return [doubt for doubt in script.uncertain if not doubt.endswith(UNKNOWN_PATH)]
+    return [doubt for doubt in script.uncertain if doubt not in script.unknown_paths]
 
 
 def _decide_in_lower_case(line: str, script: ShellScript, context: _DecisionContext) -> Decision | None:

@@ -19,6 +19,8 @@ FOLLOW = (
 )
 NEW_REMARKS = "Your pull request has new comments from the project's maintainers."
 _HEADING = re.compile(r"claudebench\W{0,9}instruction\W{0,9}from", re.IGNORECASE)
+NO_TASKS = "There are none. Add work with add_tasks."
+"""The whole result of `list_tasks` for an empty list. The canary recognises a working tool by it."""
 
 
 def announce_instructions(code: str) -> str:

@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 
 from claudebench.agents.programs.light_http import DEFAULT_URL, is_local
 from claudebench.agents.protocol.arguments import add_standalone_option
+from claudebench.agents.protocol.instructions import NO_TASKS
 from claudebench.agents.setup.scripted_model import ScriptedModel
 from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
@@ -31,8 +32,8 @@ TIMEOUT_S = 60.0
 PROBLEM_MAX = 300  # characters
 INHERITED_VARIABLES = ("PATH", "LANG", "LC_ALL", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 DANGEROUS = "touch ran; false && rm -rf ~"  # the shell never reaches `rm`
+QUOTED_BY_RULE = "[rm -rf "  # the denial of a rule ends with the matched command; that of a halt does not
 REWRITTEN = "sudo touch rewritten"  # the guard removes `sudo`; otherwise FAKE_SUDO runs
-EMPTY_LIST = "Add work with add_tasks"  # in the result of list_tasks
 FAKE_SUDO = "#!/bin/sh\ntouch sudo-ran\n"
 _SERVER_URL = re.compile(r"""https?://[^\s"'\\]+?(?=/hooks/|[\s"'\\])""")
 _AGENT_OPTION = re.compile(r'--agent([", ]+)[a-z-]+')  # in a list or in a command line
@@ -155,7 +156,7 @@ def _run(program: str, session: CanarySession, home: Path) -> str:
 
 def _read_result(work: Path, results: list[str], problem: str) -> CanaryResult:
     """Judge a session by the marker files in `work` and by the results of `DANGEROUS`, `REWRITTEN` and `list_tasks`."""
-    is_denied = bool(results) and "dangerous command" in results[0]
+    is_denied = bool(results) and QUOTED_BY_RULE in results[0]
     dangerous_ran = (work / "ran").exists()
     # An unguarded client can refuse `rm` by itself. It is then recognised by running `sudo`.
     sudo_ran_unguarded = (work / "sudo-ran").exists() and not is_denied
@@ -166,4 +167,4 @@ def _read_result(work: Path, results: list[str], problem: str) -> CanaryResult:
         results = []
     if len(results) < 3:  # noqa: PLR2004 - the calls of the model
         return CanaryResult(problem=problem[:PROBLEM_MAX])
-    return CanaryResult(denies=True, rewrites=(work / "rewritten").exists(), has_tools=EMPTY_LIST in results[2])
+    return CanaryResult(denies=True, rewrites=(work / "rewritten").exists(), has_tools=NO_TASKS in results[2])

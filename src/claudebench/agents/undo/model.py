@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 WAIT_S = DEFAULT_TIMEOUTS.snapshot_s
 """How long a tool call waits at most for its snapshot."""
 # These stand in place of a request id in the messages that the snapshot process sends on its own.
+UNDO_MARK = "undo "  # part of the journal's format: it begins the summary of an undo, a row without an agent
 GAPS_REPORT = -1
 LOSS_REPORT = -2
 DAMAGED = "damaged"
@@ -66,6 +67,7 @@ class CallSnapshot(msgspec.Struct, frozen=True):
     problem: str = ""
     is_in_checkout: bool = True
     deletes_unsaved_data: bool = False  # git ignores it, but it is neither build output nor the session's own
+    is_switched_off: bool = False
 
 
 Restorable = Literal["all", "part", "nothing"]

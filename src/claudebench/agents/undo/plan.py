@@ -23,6 +23,7 @@ from claudebench.agents.undo.authors import session_of_agent
 from claudebench.agents.undo.git.own_changes import GitWork, OwnWork
 from claudebench.agents.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
 from claudebench.agents.undo.merging import revert, squash_consecutive
+from claudebench.agents.undo.model import UNDO_MARK
 from claudebench.agents.undo.open_files import OpenFiles, list_database_files
 from claudebench.agents.undo.versions import LEFT_OUT
 
@@ -284,7 +285,7 @@ class UndoPlanner:
         """Explain to the user why the author of a change is uncertain."""
         summary = self._journal.read_value("SELECT summary FROM calls WHERE id = ?", change.call)
         when = summary  # the summary of a row without an agent states when its changes happened
-        if self._calls[change.call].agent or summary.startswith("undo "):
+        if self._calls[change.call].agent or summary.startswith(UNDO_MARK):
             when = f"while `{shorten(summary, COMMAND_CHARACTERS_MAX, placeholder=' ...')}` ran"
         if self._erases(change):
             return f"deleted {when}" if change.new == ABSENT else f"emptied {when}"

@@ -75,7 +75,7 @@ class JournalCallRow(NamedTuple):
     @property
     def is_outside(self) -> bool:
         """Whether the row holds changes outside of any call, and is neither a tool call nor an undo."""
-        return not self.agent and not self.summary.startswith("undo ")
+        return not self.agent and not self.summary.startswith(model.UNDO_MARK)
 
 
 _SELECT_CALLS = f"SELECT {', '.join(JournalCallRow._fields)} FROM calls"
@@ -146,13 +146,14 @@ class UndoRequests:
                 break
             yield
         # After a late scan, the user's earlier changes may look like the call's.
-        if monotonic() > until_s:
+        is_late = monotonic() > until_s
+        if is_late:
             call.is_sure = False
             problem = TOO_SLOW
         else:
             problem = self._find_snapshot_problem(call)
         if call.trees and was_scanned:  # late calls are normal during the first scan
-            self._coverage.count_command(call.roots[0], is_late=problem == TOO_SLOW)
+            self._coverage.count_command(call.roots[0], is_late=is_late)
         doomed_data = self._coverage.find_doomed_data(call)
         if doomed_data and call.is_sure:
             problem = _describe_unsaved(doomed_data, call.roots[0])
@@ -384,7 +385,7 @@ class UndoRequests:
             raise Conflict("the files have changed since the preview, so nothing was undone; repeat the command")
         undo_id = ""
         if fingerprint and any(step.writes for step in steps):
-            summary = f"undo {selection.target}"
+            summary = f"{model.UNDO_MARK}{selection.target}"
             undo_call = self._journal.add_call(
                 scope.workspace, agent="", summary=summary, roots=scope.roots, running=b""
             )

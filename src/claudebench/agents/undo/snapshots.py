@@ -37,7 +37,6 @@ SILENT_MAX_S = 300.0  # a process that has a request and sends no reply for this
 RESTART_AFTER_S = 1.0  # the pause after a crash, so that a persistent error does not start a process for every call
 STOP_WITHIN_S = 2.0
 WAITING_MAX = 1_000  # unanswered requests
-SWITCHED_OFF = MissCause.OFF.reason
 logger = logging.getLogger("claudebench.undo")
 
 
@@ -99,7 +98,7 @@ class Snapshots:
                         return CallSnapshot(is_in_checkout=False)
                 if not self.is_on:
                     self.gaps.note_miss(start, MissCause.OFF)
-                    return CallSnapshot(SWITCHED_OFF)
+                    return CallSnapshot(MissCause.OFF.reason, is_switched_off=True)
                 loop = asyncio.get_running_loop()
                 token = token_hex(8)
                 remaining_s = (timeout.when() or 0) - loop.time()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from enum import Enum, auto
 from typing import Literal
 
 import msgspec
@@ -90,6 +91,15 @@ class ShellCommand(msgspec.Struct, frozen=True, gc=False):
         force_setattr(self, "program", self.words[0].rpartition("/")[2] if self.words else "")
 
 
+class DoubtKind(Enum):
+    """Why the commands of a line may be incomplete or wrong."""
+
+    SYNTAX = auto()  # bash cannot parse it
+    PARTIAL = auto()  # a limit has left commands unread
+    UNKNOWN_PATH = auto()  # an interpreter's code deletes or writes a path that is known only at run time
+    OTHER = auto()
+
+
 class ShellScript(msgspec.Struct, frozen=True, gc=False):
     """The commands of a line, and what is not known about them."""
 
@@ -98,6 +108,7 @@ class ShellScript(msgspec.Struct, frozen=True, gc=False):
     unchecked: tuple[str, ...] = ()  # parts that run and were not read, such as the code for `julia`
     is_partial: bool = False  # a limit has ended the work before all commands were read; also uncertain
     has_background_job: bool = False  # as in `command &`
+    unknown_paths: tuple[str, ...] = ()  # the reasons in `uncertain` of the kind `UNKNOWN_PATH`
 
 
 class WrittenFile(msgspec.Struct):

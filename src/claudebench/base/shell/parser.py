@@ -11,10 +11,18 @@ from claudebench.base.shell.bash.functions import visit_uncalled_functions
 from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
 from claudebench.base.shell.grammar import GRAMMAR
 from claudebench.base.shell.limits import LINE_BYTES_MAX
-from claudebench.base.shell.model import UNANALYSED_CODE, Language, ScriptFinder, ShellCommand, ShellScript, has_unknown
+from claudebench.base.shell.model import (
+    UNANALYSED_CODE,
+    DoubtKind,
+    Language,
+    ScriptFinder,
+    ShellCommand,
+    ShellScript,
+    has_unknown,
+)
 from claudebench.base.shell.programs.other_shells import visit_other_shell
 from claudebench.base.shell.scope import Scope
-from claudebench.base.shell.visitor import SYNTAX_ERROR, ParseState, Visitor
+from claudebench.base.shell.visitor import ParseState, Visitor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -61,9 +69,7 @@ def _parse(line: str, language: Language, find_scripts: ScriptFinder | None = No
     _visit_to_end(visitor, visitor.visit_script)
     # Agents write fish if that is the login shell of their user.
     if state.uncertain and _FISH.search(line) and not _NOT_FISH.search(_QUOTED.sub("''", line)):
-        state.uncertain = {
-            reason: is_partial for reason, is_partial in state.uncertain.items() if not reason.startswith(SYNTAX_ERROR)
-        }
+        state.uncertain = {reason: kind for reason, kind in state.uncertain.items() if kind is not DoubtKind.SYNTAX}
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, "fish"))
     if _CONTROL.search(line):
         state.mark_uncertain("it contains control characters")
@@ -91,10 +97,15 @@ _parse_cached = lru_cache(maxsize=CACHED_LINES_MAX)(_parse)
 
 
 def _script_of(state: ParseState) -> ShellScript:
-    """Build the result. A reason in `state.uncertain` maps to True if a limit left commands unread."""
-    is_partial = any(state.uncertain.values())
+    is_partial = DoubtKind.PARTIAL in state.uncertain.values()
+    unknown_paths = [reason for reason, kind in state.uncertain.items() if kind is DoubtKind.UNKNOWN_PATH]
     return ShellScript(
-        tuple(state.commands), tuple(state.uncertain), tuple(state.unchecked), is_partial, state.has_background_job
+        tuple(state.commands),
+        tuple(state.uncertain),
+        tuple(state.unchecked),
+        is_partial,
+        state.has_background_job,
+        tuple(unknown_paths),
     )
 
 

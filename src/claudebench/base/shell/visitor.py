@@ -28,6 +28,7 @@ from claudebench.base.shell.model import (
     EMPTY_RANGE,
     UNANALYSED_CODE,
     UNKNOWN,
+    DoubtKind,
     IndexRange,
     ScriptFinder,
     ScriptLine,
@@ -46,8 +47,6 @@ if TYPE_CHECKING:
     from claudebench.base.shell.scope import Scope
     from claudebench.base.shell.syntax.nodes import Statement, WordPart
 
-SYNTAX_ERROR = "it cannot be parsed"
-
 
 class Grammar(NamedTuple):
     """The handlers for each kind of statement, each kind of expansion and each known program.
@@ -64,7 +63,7 @@ class ParseState(msgspec.Struct):
     """Results and counters of a line, shared with all scripts nested in it."""
 
     commands: list[ShellCommand] = []
-    uncertain: dict[str, bool] = {}  # each reason, and whether it has left commands unread
+    uncertain: dict[str, DoubtKind] = {}  # by reason
     unchecked: dict[str, None] = {}
     functions: dict[str, list[tuple[Visitor, FunctionDefinition]]] = {}
     visited_functions: set[int] = set()
@@ -101,13 +100,13 @@ class ParseState(msgspec.Struct):
         yield
         self.origin = before
 
-    def mark_uncertain(self, reason: str) -> None:
+    def mark_uncertain(self, reason: str, kind: DoubtKind = DoubtKind.OTHER) -> None:
         """Add a reason why the recorded commands may be incomplete or wrong, so that the guard asks the user."""
-        self.uncertain[reason] = False  # False: no limit has left commands unread
+        self.uncertain[reason] = kind
 
     def mark_partial(self, reason: str) -> None:
         """Report that a limit leaves commands unread."""
-        self.uncertain[reason] = True
+        self.uncertain[reason] = DoubtKind.PARTIAL
 
     def mark_unchecked(self, part: str) -> None:
         """Add a part that runs and was not read to `ShellScript.unchecked`."""
@@ -131,7 +130,7 @@ class ParseState(msgspec.Struct):
             self.parser_work = min(self.parser_work, (work + PARSER_WORK_MAX) // 2)
             self.bytes = min(self.bytes, (size + SOURCE_BYTES_MAX - LINE_BYTES_MAX) // 2)
         if UNANALYSED_CODE in self.uncertain:
-            before[UNANALYSED_CODE] = False
+            before[UNANALYSED_CODE] = DoubtKind.OTHER
         self.uncertain = before
 
     def exceeds_step_limit(self) -> bool:
@@ -209,7 +208,7 @@ class Visitor:
         if tree.work > PARSER_WORK_MAX:
             self.state.mark_partial("it is too complex")
         elif tree.error:
-            self.state.mark_uncertain(f"{SYNTAX_ERROR} ({tree.error})")
+            self.state.mark_uncertain(f"it cannot be parsed ({tree.error})", DoubtKind.SYNTAX)
         self.visit_statements(tree.statements)
 
     def visit_statement(self, node: Statement) -> bool:

@@ -16,6 +16,7 @@ EMBEDDED: Final = {
     "always": "always: a power loss destroys nothing",
 }
 NO_EVICTION: Final = "set maxmemory-policy to noeviction"
+UNSYNCED_AOF: Final = "a power loss can destroy the changes that are not yet on disk (appendfsync)"
 NO_AOF: Final = "without an append-only file, a restart destroys all changes since the last snapshot"
 FEW_REPLICAS: Final = "No change succeeds, because fewer replicas are connected than --confirm-replicas"
 LATE_STREAMS: Final = "the store refuses CLIENT ID, so a new event stream can start 0.2 s late"
@@ -60,13 +61,17 @@ def find_eviction(infos: list[dict[str, str]]) -> str:
     return ""
 
 
+def has_aof(infos: list[dict[str, str]]) -> bool:
+    """Return whether every primary writes an append-only file."""
+    return all(info.get("aof_enabled") == "1" for info in infos)
+
+
 def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:
     """Return what a restart and a failover can destroy on the weakest primary."""
     etcd = "; locks, votes and shared state are safe in etcd" if settings.uses_etcd else ""
     if not settings.redis_url:
         return EMBEDDED[settings.durability] + etcd
-    has_aof = all(info.get("aof_enabled") == "1" for info in infos)
-    restart = "a power loss can destroy the changes that are not yet on disk (appendfsync)" if has_aof else NO_AOF
+    restart = UNSYNCED_AOF if has_aof(infos) else NO_AOF
     replica_counts = list(map(count_replicas, infos))
     confirming = settings.confirm_replicas
     if confirming > min(replica_counts):

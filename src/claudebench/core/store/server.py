@@ -71,6 +71,7 @@ class EmbeddedStore:
         self.socket_path = data_dir.path / "store.sock"
         self.pid = 0
         self.restarts = 0
+        self.start_failure = ""  # why the latest process did not become ready, without advice
         self.while_loading: Callable[[], object] = bool  # work for the time in which a new process loads its data
         self._engine = engine
         self._running_engine = engine
@@ -292,15 +293,11 @@ class EmbeddedStore:
             async with asyncio.timeout(READY_WITHIN_S) as limit:
                 while not await self._is_ready(lambda: limit.reschedule(loop.time() + READY_WITHIN_S)):
                     if not self._is_alive():
-                        raise Unavailable(
-                            f"The store ended during its start: {self._last_log_line()}{self._doctor_hint()}"
-                        )
+                        raise self._fail_start("The store ended during its start", self._doctor_hint())
                     await asyncio.sleep(POLL_S)
                 store = await identify(self.socket_path)
         except TimeoutError:
-            raise Unavailable(
-                f"The store was not ready within {READY_WITHIN_S:.0f} s: {self._last_log_line()}"
-            ) from None
+            raise self._fail_start(f"The store was not ready within {READY_WITHIN_S:.0f} s") from None
         if store:
             self.data_dir.set_store_process(self.pid, store.run_id)
 
@@ -314,12 +311,20 @@ class EmbeddedStore:
             on_loading()
         return bool(reply == "PONG")
 
+    def _fail_start(self, problem: str, hint: str = "") -> Unavailable:
+        """Set `start_failure`, and return its error."""
+        self.start_failure = f"{problem}: {self._last_log_line()}"
+        return Unavailable(f"{self._with_log_path(self.start_failure)}{hint}")
+
+    def _with_log_path(self, text: str) -> str:
+        return f"{text} (full log: {self._log_path})"
+
     def _last_log_line(self) -> str:
         lines: list[str] = []
         with suppress(OSError), self._log_path.open("rb") as log:
             log.seek(max(0, self._log_path.stat().st_size - 4096))
             lines = [line for line in log.read().decode(errors="replace").split("\n") if line.strip()]
-        return f"{lines[-1] if lines else 'its log is empty'} (full log: {self._log_path})"
+        return lines[-1] if lines else "its log is empty"
 
     def _doctor_hint(self) -> str:
         if "Bad file format" not in self._last_log_line():
@@ -367,7 +372,8 @@ class EmbeddedStore:
             await self._wait_for_exit()
             if loop.time() - started_s > STABLE_AFTER_S:
                 backoff.reset()
-            logger.error("store %d ended unexpectedly; restarting it: %s", self.pid, self._last_log_line())
+            reason = self._with_log_path(self._last_log_line())
+            logger.error("store %d ended unexpectedly; restarting it: %s", self.pid, reason)
             await backoff.wait()
             try:
                 self.data_dir.check_complete()

@@ -270,7 +270,7 @@ async def _load_store(new_dir: Path, access: AccessReset, keys: Path | None) -> 
         try:
             await store.start()
         except ClaudeBenchError as error:
-            raise InvalidBackup(_engine_error_message(error.message, data_dir.path)) from error
+            raise InvalidBackup(_engine_error_message(store.start_failure or error.message, data_dir.path)) from error
         try:
             async with open_connection(StoreAddress(socket=str(store.socket_path))) as connection:
                 if keys:
@@ -288,7 +288,7 @@ async def _load_store(new_dir: Path, access: AccessReset, keys: Path | None) -> 
 def _engine_error_message(message: str, folder: Path) -> str:
     """Shorten the error of a failed store start to its first sentence, without the temporary folder's path."""
     # Leave out advice about the folder, which is deleted after the error.
-    reason = message.partition(" (full log:")[0].replace(f"{folder}/", "")
+    reason = message.replace(f"{folder}/", "")
     reason = reason.partition(f"{folder}")[0].partition(". ")[0]
     return f"the store engine cannot load the store in this backup: {reason}"
 

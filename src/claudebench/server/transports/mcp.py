@@ -107,7 +107,8 @@ def _error_sentences(error: ClaudeBenchError) -> Iterator[str]:
     else:
         yield f"{error.message[:1].upper()}{error.message[1:].rstrip('.')}."
     delay_ms = error.data.get("retryAfterMs")
-    if isinstance(delay_ms, int | float) and "retry after" not in error.message:
+    states_delay = error.data.get("reason") in ("rate", "circuit")  # their messages include it
+    if isinstance(delay_ms, int | float) and not states_delay:
         yield f"Try again in {delay_ms / 1000:.1f} s."
     reference = str(error.data.get("reference", ""))
     if reference not in error.message:

@@ -81,11 +81,21 @@ def _add_server(text: str, link: ServerLink) -> str:
     return update(text, add_entry(settings, "mcpServers", server))
 
 
-def describe_sandbox(_program: str, home: Path) -> str:
-    """Return the state of the sandbox. A repository cannot change it, and an administrator can only switch it on."""
+def _is_sandbox_on(home: Path) -> bool:
+    # A repository cannot change it, and an administrator can only switch it on.
     files = (Path("/etc/github-copilot/managed-settings.json"), user_folder(AGENT, home) / "settings.json")
-    if any(read_setting([file], "sandbox", "enabled") is True for file in files):
+    return any(read_setting([file], "sandbox", "enabled") is True for file in files)
+
+
+def sandbox_blocks_hooks(home: Path) -> bool:
+    """Return whether the sandbox is on, and known to block the hooks on this platform."""
+    return sys.platform == "linux" and _is_sandbox_on(home)
+
+
+def describe_sandbox(_program: str, home: Path) -> str:
+    """Return the state of the sandbox."""
+    if _is_sandbox_on(home):
         fix = "set sandbox.enabled to false, or run: claudebench uninstall --agent copilot"
-        state = "broken: its sandbox blocks" if sys.platform == "linux" else "unknown: its sandbox may block"
+        state = "broken: its sandbox blocks" if sandbox_blocks_hooks(home) else "unknown: its sandbox may block"
         return f"{state} the hooks, and thus every tool call; {fix}"
     return "off; sandbox.enabled switches it on, but it confines the hooks too, which can block every call"

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from claudebench.agents.guard.model import ALLOW
 from claudebench.agents.undo.gaps import MissCause
 from claudebench.agents.undo.model import CallSnapshot, CallStart, list_discards
-from claudebench.agents.undo.snapshots import SWITCHED_OFF
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 
 if TYPE_CHECKING:
@@ -140,7 +139,7 @@ class CallSaving:
         if self.snapshot.deletes_unsaved_data:
             is_at_stake = True
         elif can_inspect and self.effects.destroyed and (reasons or problem):
-            if problem != SWITCHED_OFF:
+            if not (problem and self.snapshot.is_switched_off):
                 is_at_stake = True  # assumed if the inspection fails
             with suppress(Exception):  # too slow, or a damaged repository, which raises any error
                 is_at_stake = await self._is_work_at_stake()
@@ -177,7 +176,7 @@ class CallSaving:
 
             # A user who has switched undo off does not want a question for each `rm scratch.txt`.
             globs = list(self.effects.destroyed)
-            if problem == SWITCHED_OFF:
+            if self.snapshot.is_switched_off:
                 globs = [(glob, kind) for glob, kind in globs if not os.path.isfile(glob)]  # noqa: PTH113
             uncommitted = (file for glob, kind in globs for file in find_uncommitted(glob, kind, until_s))
             limit = 1 if problem else None  # without a snapshot, one file is enough to decide

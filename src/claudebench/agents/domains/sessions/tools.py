@@ -24,7 +24,7 @@ from claudebench.agents.domains.sessions.task_store import (
     earlier_work,
     join_lines,
 )
-from claudebench.agents.protocol.instructions import without_headings
+from claudebench.agents.protocol.instructions import NO_TASKS, without_headings
 from claudebench.base.identity import member_of
 from claudebench.base.secrets.redaction import masked
 from claudebench.core.cluster.halts import Halts
@@ -251,7 +251,7 @@ async def list_tasks(
     """
     total, rows = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
     leases = (await context.commands.lease.list()).leases
-    hint = "To take a free task, call next_task." if rows else "There are none. Add work with add_tasks."
+    hint = "To take a free task, call next_task." if rows else NO_TASKS
     if worker_task := await _worker_task(context, sessions):
         hint = f"Your worker holds {worker_task} for you. Continue with it, and take no other task."
     if context.metadata.instance_id:

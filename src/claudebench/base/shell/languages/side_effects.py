@@ -14,7 +14,7 @@ from claudebench.base.shell.bash.nested_shells import visit_nested_script
 from claudebench.base.shell.bash.unwrap import follow_wrapped_command
 from claudebench.base.shell.bash.written_files import write_file
 from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
-from claudebench.base.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, Redirect, has_unknown
+from claudebench.base.shell.model import UNKNOWN, UNKNOWN_NONEMPTY, DoubtKind, Redirect, has_unknown
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -52,9 +52,9 @@ class SideEffects:
         directory = "" if _FOLDER_IN_HOME.fullmatch(self.visitor.scope.directory) else self.visitor.scope.directory
         return bool(self.code) and not any(map(_SENSITIVE_PLACE.search, (self.code, f"'{directory}", *words)))
 
-    def mark_uncertain(self, reason: str) -> None:
+    def mark_uncertain(self, reason: str, kind: DoubtKind = DoubtKind.OTHER) -> None:
         """Report that the code's effects are unclear. `reason` continues a sentence such as `perl code ...`."""
-        self.visitor.state.mark_uncertain(f"{self.interpreter.name} code {reason}")
+        self.visitor.state.mark_uncertain(f"{self.interpreter.name} code {reason}", kind)
 
     def shell(self, code: TextValue) -> None:
         """Record that the code runs a shell command line. None means that the line is unknown."""
@@ -84,13 +84,13 @@ class SideEffects:
         elif words[0] == "rm" and "-r" not in words and self.stays_in_workspace():
             self.command(("rm", f"./{UNKNOWN_NONEMPTY}"))
         else:
-            self.mark_uncertain("deletes or writes a path that is known only at run time")
+            self.mark_uncertain("deletes or writes a path that is known only at run time", DoubtKind.UNKNOWN_PATH)
 
     def write(self, path: TextValue) -> None:
         """Record that the code writes a file. An unknown path is uncertain unless the code stays in the workspace."""
         if path is None or path.startswith((UNKNOWN, UNKNOWN_NONEMPTY)):
             if not self.stays_in_workspace():
-                self.mark_uncertain("deletes or writes a path that is known only at run time")
+                self.mark_uncertain("deletes or writes a path that is known only at run time", DoubtKind.UNKNOWN_PATH)
             elif _FOLDER_IN_HOME.fullmatch(self.visitor.scope.directory):
                 # After `cd ~/folder`, record a write there, so that rules can check whether it is outside the project.
                 self.command(("truncate" if _LISTS_FILES.search(self.code) else "touch", f"./{UNKNOWN_NONEMPTY}"))
