@@ -15,6 +15,8 @@ from typing import Any, Generic, Literal, TypeVar
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
 
+from claudebench.client.connection import encode_request
+
 T = TypeVar("T")
 Scenario = Generator[bytes, bytes, T]
 
@@ -136,28 +138,19 @@ class LoadStats:
 
 
 class RequestEncoder:
-    """An encoder of HTTP requests that caches each workspace's headers."""
+    """An encoder of HTTP requests for one server."""
 
     def __init__(self, host: str) -> None:
-        self._request_line_end = f" HTTP/1.1\r\nHost: {host}\r\n"
-        self._heads: dict[str, bytes] = {}
+        self._headers = f"Host: {host}\r\nContent-Type: application/json\r\n".encode()
 
     def rpc(self, workspace: str, method: str, params: Any, id_: int) -> bytes:
         return self.post(workspace, _encode({"jsonrpc": "2.0", "id": id_, "method": method, "params": params}))
 
     def post(self, workspace: str, body: bytes) -> bytes:
-        head = self._heads.get(workspace) or self._head(workspace)
-        return b"%b%d\r\n\r\n%b" % (head, len(body), body)
+        return encode_request(f"POST /w/{workspace}/rpc".encode(), self._headers, body)
 
     def get(self, path: str) -> bytes:
-        return f"GET {path}{self._request_line_end}\r\n".encode()
-
-    def _head(self, workspace: str) -> bytes:
-        """Build and cache the head of a workspace's requests, up to the value of Content-Length."""
-        request_line = f"POST /w/{workspace}/rpc{self._request_line_end}"
-        head = f"{request_line}Content-Type: application/json\r\nContent-Length: ".encode()
-        self._heads[workspace] = head
-        return head
+        return encode_request(f"GET {path}".encode(), self._headers, body=b"")
 
 
 class ScenarioSession:

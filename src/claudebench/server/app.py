@@ -342,8 +342,9 @@ class App:
         self.subscriber_service = make_subscribers(services, lambda: self.dispatcher)
         services.add(self.subscriber_service)
         metrics.registry = self.api.registry = HandlerRegistry((*COMMANDS, *apps.commands), services.by_type)
-        security_events = self.security_events = SecurityEventRecorder(services[Spool], self.settings.workspace)
-        security_events.is_shared = lambda: services[Members].by_name
+        security_events = self.security_events = SecurityEventRecorder(
+            services[Spool], self.settings.workspace, is_shared=lambda: services[Members].by_name
+        )
         closing.push_async_callback(security_events.stop)
         self.dispatcher = Dispatcher(metrics.registry, services[EventLog], self._given_ms, security_events, mask_copy)
         services.add(self.dispatcher)

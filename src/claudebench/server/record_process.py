@@ -26,6 +26,7 @@ import structlog
 from claudebench.base.machine.build import was_replaced
 from claudebench.base.secrets.redaction import OWN_TOKENS
 from claudebench.core.domains.audit.writer import append_rows
+from claudebench.core.helper_process import HelperProcess, read_request, write_reply
 from claudebench.core.record.batch import EventBatch, write_batch
 from claudebench.core.record.database import Database
 from claudebench.core.record.rows import parse_entry
@@ -80,11 +81,9 @@ async def _measure_load(projector: Projector, sleep: Sleep) -> float:
 
 async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
     """Start the second process, and let it write the batches until the load falls or the process fails."""
-    pipe = asyncio.subprocess.PIPE
     quiet_checks = 0
-    process = await asyncio.create_subprocess_exec(  # in a new session, because Ctrl-C must reach the server only
-        sys.executable, "-P", "-c", PROGRAM, stdin=pipe, stdout=pipe, start_new_session=True
-    )
+    process = HelperProcess("-c", PROGRAM)
+    await process.start()
 
     async def write(workspace: str, start: str, raw_entries: list[Any]) -> bool:
         """Send the log entries after position `start` to the process, and return whether it has stored them."""
@@ -97,33 +96,25 @@ async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
         setup = (projector.database.address, audit.keys, [type(projection) for projection in projector.projections])
         if await _request(process, setup) and not was_replaced():  # an update may have come during its imports
             projector.write_elsewhere = write
-        while quiet_checks < QUIET_CHECKS and process.returncode is None:
+        while quiet_checks < QUIET_CHECKS and process.pid:
             events_per_s = await _measure_load(projector, asyncio.sleep)
             quiet_checks = quiet_checks + 1 if events_per_s < QUIET_PER_S else 0
     finally:
         projector.write_elsewhere = None
-        await _kill(process)
+        await process.kill()
     if quiet_checks < QUIET_CHECKS:
         log.warning("the process that wrote the record has ended; the server writes it again")
         await asyncio.sleep(RESTART_AFTER_S)
 
 
-async def _request(process: asyncio.subprocess.Process, request: object) -> Any:
+async def _request(process: HelperProcess, request: object) -> Any:
     """Send a request to the process and return its reply. Without a reply in time, kill the process and return None."""
     with suppress(OSError, EOFError):  # a timeout is an OSError
-        if process.stdin and process.stdout and not process.stdin.is_closing():
-            process.stdin.write(pickle.dumps(request))
-            async with asyncio.timeout(REPLY_WITHIN_S):
-                line = await process.stdout.readuntil()
-                return pickle.loads(bytes.fromhex(line.decode()))  # noqa: S301 - our own
-    await _kill(process)
+        process.send(pickle.dumps(request))
+        async with asyncio.timeout(REPLY_WITHIN_S):
+            return pickle.loads(await process.receive())  # noqa: S301 - our own
+    await process.kill()
     return None
-
-
-async def _kill(process: asyncio.subprocess.Process) -> None:
-    with suppress(ProcessLookupError):
-        process.kill()
-    await process.wait()
 
 
 async def serve() -> None:
@@ -138,21 +129,21 @@ async def serve() -> None:
             write_batch(sql, batch, projections)
             return append_rows(sql, keys, workspace, batch.entries, chain)
 
-        _reply(await database.write(work))
+        write_reply(pickle.dumps(await database.write(work)))
 
     try:
-        address, keys, projections = await asyncio.to_thread(pickle.load, sys.stdin.buffer)
+        address, keys, projections = await asyncio.to_thread(_read_pickle)
         database = Database(address)
         gc.freeze()  # the imports, which each batch would otherwise make the collector visit
         gc.set_threshold(20_000, 50, 100)
-        _reply("ready")
+        write_reply(pickle.dumps("ready"))
         async with asyncio.TaskGroup() as writes:
             while True:  # also during a write, to notice the end of the server
-                request = await asyncio.to_thread(pickle.load, sys.stdin.buffer)
+                request = await asyncio.to_thread(_read_pickle)
                 writes.create_task(write(*request))
     finally:
         os._exit(0)  # without waiting for the threads
 
 
-def _reply(value: object) -> None:
-    os.write(sys.stdout.fileno(), f"{pickle.dumps(value).hex()}\n".encode())
+def _read_pickle() -> Any:
+    return pickle.loads(read_request())  # noqa: S301 - from the server

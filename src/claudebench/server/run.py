@@ -221,7 +221,7 @@ def _exit_after_timeout(code: int) -> None:
     """Start a timer that forces the process to exit, in case a function of a user's app never returns."""
 
     def end() -> None:
-        logging.getLogger("claudebench").warning("a function of an app did not return; exiting without it")
+        structlog.get_logger("claudebench").warning("a function of an app did not return; exiting without it")
         os._exit(code)
 
     timer = threading.Timer(END_WITHIN_S, end)

@@ -95,7 +95,7 @@ class RawClient:
         return (await self.get("/health")).status == 200  # noqa: PLR2004 - OK
 
     async def request(self, method: str, path: str, body: bytes, headers: dict[str, str]) -> RawResponse:
-        """Send one request. Only `Host` and the token are added to `headers`."""
+        """Send one request, which a test can make malformed. Only `Host` and the token are added to `headers`."""
         all_headers = {"Host": f"{self.host}:{self.port}"} | headers
         if self.token:
             all_headers.setdefault("Authorization", f"Bearer {self.token}")

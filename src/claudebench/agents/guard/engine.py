@@ -66,7 +66,6 @@ _MASKED_WORD = re.compile(rf"{re.escape(MASK)}[^\s`]*")
 CACHED_DECISIONS_MAX = 10_000
 CACHED_PARAMS_BYTES_MAX = 4 * 1024  # calls with larger parameters are rarely repeated
 WARNINGS_MAX = 10  # for one check
-
 REWRITES_MAX = 4  # for one command line, which limits the recursion for nested wrappers
 FILE_HITS_MAX = 8  # with more hits, `file_use` is not computed, because that matches every hit again
 SCRIPT_QUESTIONS_MAX = 20  # commands of scripts that a question lists

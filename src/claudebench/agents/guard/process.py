@@ -2,10 +2,9 @@
 
 A thread would share the server's interpreter lock, and so delay other clients.
 
-The process starts with the first expensive call. Each message is msgpack after its length in four bytes: requests go to
-the standard input of the process, replies come from its standard output. The process ends when its input is closed, so
-it does not outlive a killed server. It ends itself when one decision takes `DECISION_CPU_S`, and the next call starts a
-new one. Sessions take turns, so that a session that sends many calls delays only itself.
+The process starts with the first expensive call, and its messages are msgpack.
+It ends itself when one decision takes `DECISION_CPU_S`, and the next call starts a new one.
+Sessions take turns, so that a session that sends many calls delays only itself.
 
 After an update, a new process would run other code than the server. Until the server restarts, a thread does the work
 instead.
@@ -19,11 +18,9 @@ import signal
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from functools import partial
 from itertools import chain
 from traceback import format_exception
-from typing import BinaryIO
 
 import msgspec
 
@@ -37,6 +34,7 @@ from claudebench.agents.guard.rules.rule_layers import builtin_rules
 from claudebench.agents.guard.rules.rule_loader import CACHED_SETS_MAX
 from claudebench.agents.guard.rules.rule_set import RuleSet
 from claudebench.base.machine.build import was_replaced
+from claudebench.core.helper_process import HelperProcess, read_request, write_reply
 from claudebench.errors import SettingsError
 
 DECISION_CPU_S = 2.0
@@ -47,7 +45,6 @@ WAITING_MAX = 256  # calls
 WAITING_PER_SESSION_MAX = 32
 PARSING = "rules"  # the key of the queue for rules files; each session has its own queue
 NICE = 5  # ordinary calls come first when the machine is busy
-LENGTH_BYTES = 4
 
 BUSY = Decision(
     "deny", "too many calls wait for the guard. Repeat this call when the others are answered.", "guard-busy"
@@ -113,13 +110,13 @@ class GuardProcess:
         self._on_error = on_error
         self._jobs_by_session: dict[str, deque[_Job]] = {}  # in serving order; no queue is empty
         self._has_jobs = asyncio.Event()
-        self._process: asyncio.subprocess.Process | None = None
+        self._process = HelperProcess("-m", "claudebench.agents.guard.process", *own_directories)
         self._thread_handler: _RequestHandler | None = None  # replaces the process after an update
 
     @property
     def pid(self) -> int | None:
         """The id of the process, or None if none runs."""
-        return self._process.pid if self._process and self._process.returncode is None else None
+        return self._process.pid or None
 
     def decide(self, call: ToolCall, rules: RuleSet | None = None) -> Decision | Awaitable[Decision]:
         """Return the decision of the guard on a call, or an awaitable one. Never raises."""
@@ -187,7 +184,7 @@ class GuardProcess:
                 if not job.reply.done():  # done means that the caller has cancelled it
                     await self._run_job(job)
         finally:
-            await self._stop()
+            await self._process.kill(END_WITHIN_S)
 
     def _next_job(self) -> _Job:
         """Remove and return the next job, serving the sessions round-robin."""
@@ -213,7 +210,7 @@ class GuardProcess:
             if not job.reply.done():
                 job.reply.set_result(reply)
         except Exception as error:  # noqa: BLE001 - the caller handles it
-            await self._stop()
+            await self._process.kill(END_WITHIN_S)
             if not job.reply.done():
                 job.reply.set_exception(error)
 
@@ -237,41 +234,16 @@ class GuardProcess:
         """
         if self._thread_handler:
             return await asyncio.to_thread(self._thread_handler.handle, request)
-        assert self._process
-        assert self._process.stdin
-        message = msgspec.msgpack.encode(request)
-        self._process.stdin.write(len(message).to_bytes(LENGTH_BYTES) + message)
-        await self._process.stdin.drain()
-        return msgspec.msgpack.decode(await self._read_message(), type=_Reply)
-
-    async def _read_message(self) -> bytes:
-        assert self._process
-        assert self._process.stdout
-        length = int.from_bytes(await self._process.stdout.readexactly(LENGTH_BYTES))
-        return await self._process.stdout.readexactly(length)
+        self._process.send(msgspec.msgpack.encode(request))
+        return msgspec.msgpack.decode(await self._process.receive(), type=_Reply)
 
     async def _start(self) -> None:
         """Start the process and wait until it is ready. If the installed code has changed, use a thread instead."""
         if self._thread_handler or was_replaced():
             self._thread_handler = self._thread_handler or _RequestHandler(self._own_directories)
             return
-        self._process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "claudebench.agents.guard.process", *self._own_directories),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            start_new_session=True,  # Ctrl-C in a terminal must reach the server only
-        )
-        async with asyncio.timeout(START_WITHIN_S):
-            await self._read_message()  # an empty message means that it is ready
-
-    async def _stop(self) -> None:
-        if self._process:
-            with suppress(ProcessLookupError):
-                self._process.kill()
-            with suppress(TimeoutError):  # a process that waits for a dead drive may not end
-                async with asyncio.timeout(END_WITHIN_S):
-                    await self._process.wait()
-        self._process = None
+        await self._process.start()
+        await self._process.receive(START_WITHIN_S)  # an empty message means that it is ready
 
 
 def _reject(job: _Job) -> None:
@@ -320,27 +292,17 @@ class _RequestHandler:
         self._traceback = "".join(format_exception(error))
 
 
-def _read_request(stream: BinaryIO) -> bytes:
-    """Return the next request, or nothing if the server has ended."""
-    return stream.read(int.from_bytes(stream.read(LENGTH_BYTES)))
-
-
-def _write_reply(reply: bytes) -> None:
-    sys.stdout.buffer.write(len(reply).to_bytes(LENGTH_BYTES) + reply)
-    sys.stdout.buffer.flush()
-
-
 def main() -> None:
     """Handle requests until the standard input is closed. `DECISION_CPU_S` ends the process by a signal."""
     os.nice(NICE)
     handler = _RequestHandler(tuple(sys.argv[1:]))
     decoder = msgspec.msgpack.Decoder(_DecisionRequest | _ParseRequest)
-    _write_reply(b"")  # ready
-    while message := _read_request(sys.stdin.buffer):
+    write_reply(b"")  # ready
+    while message := read_request():
         signal.setitimer(signal.ITIMER_PROF, DECISION_CPU_S)
         reply = msgspec.msgpack.encode(handler.handle(decoder.decode(message)))
         signal.setitimer(signal.ITIMER_PROF, 0)
-        _write_reply(reply)
+        write_reply(reply)
 
 
 if __name__ == "__main__":

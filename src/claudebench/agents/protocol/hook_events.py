@@ -101,7 +101,7 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:
     return build_call(command, event, agent, **params)
 
 
-def _read_session_event(name: str, event: Json) -> tuple[str, Json]:
+def _read_session_event(name: str, event: Json) -> tuple[str, Json]:  # noqa: PLR0911 - one for each event
     """Return the command and its parameters for an event that is not about a tool call."""
     match name:
         case "UserPromptSubmit":

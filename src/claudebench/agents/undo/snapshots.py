@@ -8,24 +8,24 @@ longer than `wait_s`.
 from __future__ import annotations
 
 import asyncio
-import logging
 import pickle
-import sys
-from asyncio.subprocess import PIPE, Process
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
 from secrets import token_hex
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
+
+import structlog
 
 from claudebench.agents.undo.gaps import MissCause, UndoGaps
 from claudebench.agents.undo.model import GAPS_REPORT, LOSS_REPORT, WAIT_S, CallSnapshot
 from claudebench.base.machine.repository import find_repository
+from claudebench.core.helper_process import HelperProcess
 from claudebench.errors import ClaudeBenchError, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable
     from pathlib import Path
 
     from claudebench.agents.undo.model import CallStart, EndedCall, UndoLimits
@@ -37,7 +37,7 @@ SILENT_MAX_S = 300.0  # a process that has a request and sends no reply for this
 RESTART_AFTER_S = 1.0  # the pause after a crash, so that a persistent error does not start a process for every call
 STOP_WITHIN_S = 2.0
 WAITING_MAX = 1_000  # unanswered requests
-logger = logging.getLogger("claudebench.undo")
+log = structlog.get_logger("claudebench")
 
 
 @dataclass(slots=True)
@@ -52,31 +52,43 @@ class OpenCall:
     has_dialog: bool = False  # the agent has shown the user a permission dialog for it
 
 
+class CallRecorder(Protocol):
+    """Receives what tool calls have changed."""
+
+    async def record_call(self, start: CallStart, ending: Awaitable[EndedCall | None], snapshots: Snapshots) -> None:
+        """Handle a call that ends. This must await `ending`, the scan that finds the call's changes."""
+
+    async def record_changes(self, start: CallStart, ended: EndedCall) -> None:
+        """Handle a loss that a call's background command has caused."""
+
+
 class Snapshots:
-    """The client and supervisor of the snapshot process. It accepts requests only while `run` is running.
+    """The client and supervisor of the snapshot process. It accepts requests only while `run` is running."""
 
-    `on_end(start, scan)` is called for each call that ends. It must await `scan`, which records the call's changes.
-    """
-
-    def __init__(self, folder: Path, limits: UndoLimits, *, is_on: bool, wait_s: float = WAIT_S) -> None:
+    def __init__(
+        self, folder: Path, limits: UndoLimits, recorder: CallRecorder, *, is_on: bool, wait_s: float = WAIT_S
+    ) -> None:
         self.wait_s = wait_s
         self.folder = folder
         self.limits = limits
         self.is_on = is_on
-        self.on_end: Callable[[CallStart, Awaitable[EndedCall | None]], Awaitable[object]] = lambda _, scan: scan
-        self.on_background_loss: Callable[[CallStart, EndedCall], Awaitable[object]] = lambda *_: asyncio.sleep(0)
+        self._recorder = recorder
         self.gaps = UndoGaps()
         self.failure = ""  # why the process last failed
         self.failed_s = 0.0  # the monotonic time of that failure
-        self.pid = 0  # 0 while no process is running
         self._open_calls: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and agent, oldest first
         self._tokens: set[str] = set()  # of the calls whose end the process has not confirmed
         self._unanswered: dict[int, tuple[bytes, asyncio.Future[Any]]] = {}  # request id -> (message, reply)
         self._request_ids = count(1)
         self._has_work = asyncio.Event()
-        self._stdin: asyncio.StreamWriter | None = None
+        self._process = HelperProcess("-m", "claudebench.agents.undo.process")
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_active = False  # whether `run` is running
+
+    @property
+    def pid(self) -> int:
+        """The id of the snapshot process, or 0 while none is running."""
+        return self._process.pid
 
     def prepare(self, workspace: str, directory: str) -> None:
         """Begin the first snapshot of the checkout in which a session starts."""
@@ -168,7 +180,7 @@ class Snapshots:
                 exit_code = await self._run_process()
                 self._has_work.clear()
                 if exit_code != 0:
-                    logger.error("the snapshot process has ended: %s", self.failure)
+                    log.error("the snapshot process has ended", reason=self.failure)
                     self._fail_waiting()
                     was_killed = exit_code < 0
                     await asyncio.sleep(0 if was_killed else RESTART_AFTER_S)
@@ -188,11 +200,10 @@ class Snapshots:
             raise Unavailable("the snapshot process is busy; repeat the call", reason="undo")
         request_id = next(self._request_ids)
         reply = asyncio.get_running_loop().create_future()
-        message = _encode_message((request_id, name, arguments, options))
+        message = pickle.dumps((request_id, name, arguments, options))
         self._unanswered[request_id] = (message, reply)
         self._has_work.set()
-        if self._stdin and not self._stdin.is_closing():
-            self._stdin.write(message)
+        self._process.send(message)
         return reply
 
     async def _prepare(self, workspace: str, directory: str) -> None:
@@ -213,7 +224,7 @@ class Snapshots:
         assert call.timer
         # The timer would end the call a second time after CALL_MAX_S.
         call.timer.cancel()
-        self._start_task(self.on_end(call.start, self._scan_after(call, options)))
+        self._start_task(self._recorder.record_call(call.start, self._scan_after(call, options), self))
 
     async def _scan_after(self, call: OpenCall, options: dict[str, float]) -> Any:
         """Send a call's `end` request once its `begin` request is answered, and return the `EndedCall` or None."""
@@ -243,50 +254,42 @@ class Snapshots:
         The process first receives its settings, the running calls' tokens and all unanswered requests. If it fails, the
         last line of its error output is kept in `failure`.
         """
-        command = (sys.executable, "-P", "-m", "claudebench.agents.undo.process")
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, start_new_session=True
-        )
-        assert process.stdin and process.stdout and process.stderr  # noqa: PT018 - for the type checker
-        read_stderr = asyncio.create_task(process.stderr.read())
+        process = self._process
+        await process.start(captures_errors=True)
+        read_errors = asyncio.create_task(process.read_errors())
         try:
-            self.pid = process.pid
-            self._stdin = process.stdin
-            self._stdin.write(_encode_message((self.folder, self.limits, self._tokens)))
-            self._stdin.writelines(message for message, _ in self._unanswered.values())
+            process.send(pickle.dumps((self.folder, self.limits, self._tokens)))
+            for message, _ in self._unanswered.values():
+                process.send(message)
             with suppress(EOFError):  # the process has exited
-                await self._read_replies(process.stdout)
-                process.kill()  # it hangs
+                await self._read_replies()
+                await process.kill()  # it hangs
             exit_code = await process.wait()
             if exit_code:
-                stderr = (await read_stderr).decode(errors="replace")
-                _, _, last_line = stderr.strip().rpartition("\n")
+                _, _, last_line = (await read_errors).strip().rpartition("\n")
                 self.failure = last_line or "it was killed"
                 self.failed_s = monotonic()
             return exit_code
         finally:
-            self.pid = 0
-            self._stdin = None
             self.gaps.reported = []
-            await _stop(process)
-            read_stderr.cancel()
+            await process.stop(STOP_WITHIN_S)
+            read_errors.cancel()
 
-    async def _read_replies(self, output: asyncio.StreamReader) -> None:
+    async def _read_replies(self) -> None:
         """Deliver replies to the waiting requests. Returns only if the process hangs; raises EOFError if it exits."""
         while True:
             oldest_request_id = next(iter(self._unanswered), None)
             try:
-                async with asyncio.timeout(SILENT_MAX_S):
-                    length = int.from_bytes(await output.readexactly(4))
+                message = await self._process.receive(SILENT_MAX_S)
             except TimeoutError:
                 if oldest_request_id in self._unanswered:
                     return
                 continue
-            request_id, result = pickle.loads(await output.readexactly(length))  # noqa: S301 - from our own process
+            request_id, result = pickle.loads(message)  # noqa: S301 - from our own process
             if request_id == GAPS_REPORT:
                 self.gaps.reported = result
             elif request_id == LOSS_REPORT:
-                self._start_task(self.on_background_loss(result.start, result.changes))
+                self._start_task(self._recorder.record_changes(result.start, result.changes))
             else:
                 _, reply = self._unanswered.pop(request_id)
                 reply.set_result(result)
@@ -297,21 +300,6 @@ class Snapshots:
         while self._unanswered:
             _, (_, reply) = self._unanswered.popitem()
             reply.set_result(Unavailable(message, outcome="unknown", reason="undo"))
-
-
-async def _stop(process: Process) -> None:
-    """Stop the process by closing its input, and kill it if it does not exit in time."""
-    assert process.stdin
-    for stop in (process.stdin.close, process.kill):
-        with suppress(ProcessLookupError, TimeoutError):
-            stop()
-            await asyncio.wait_for(process.wait(), STOP_WITHIN_S)
-
-
-def _encode_message(message: object) -> bytes:
-    """Pickle a message and prefix it with its length, as `multiprocessing.connection` expects."""
-    data = pickle.dumps(message)
-    return len(data).to_bytes(4) + data
 
 
 def _result_or_raise(result: Any) -> Any:

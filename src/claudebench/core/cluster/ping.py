@@ -8,6 +8,8 @@ from functools import cache
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from claudebench.client.connection import encode_request
+
 if TYPE_CHECKING:
     from ssl import SSLContext
 
@@ -59,7 +61,8 @@ class PingConnection:
         """Open a connection to the server, and prepare the request that each ping sends."""
         url = urlsplit(self._url)
         # The response to HEAD has no body; a header names the server.
-        self._request = f"HEAD {url.path.rstrip('/')}{PING_PATH} HTTP/1.1\r\nHost: {url.netloc}\r\n\r\n".encode()
+        line = f"HEAD {url.path.rstrip('/')}{PING_PATH}"
+        self._request = encode_request(line.encode(), f"Host: {url.netloc}\r\n".encode(), body=b"")
         if url.scheme == "https":
             return await asyncio.open_connection(url.hostname, url.port or HTTPS_PORT, ssl=_tls())
         return await asyncio.open_connection(url.hostname, url.port or HTTP_PORT)

@@ -104,14 +104,22 @@ class SecurityEventRecorder:
     """The writer of security events, which throttles them for each caller."""
 
     def __init__(
-        self, spool: Spool, workspace: str, call_later: Callable[[float, Callable[[], None]], Any] | None = None
+        self,
+        spool: Spool,
+        workspace: str,
+        call_later: Callable[[float, Callable[[], None]], Any] | None = None,
+        *,
+        is_shared: Callable[[], object] = bool,
     ) -> None:
-        """Create a recorder; `workspace` receives the events that belong to no workspace."""
+        """Create a recorder; `workspace` receives the events that belong to no workspace.
+
+        `is_shared` returns whether the server has members.
+        """
         self._spool = spool
         self._workspace = workspace
         self._call_later = call_later or asyncio.get_running_loop().call_later
         self.denied = Counter(dict.fromkeys(DENIED_KINDS, 0))  # requests by cause
-        self.is_shared: Callable[[], object] = bool  # whether the server has members
+        self._is_shared = is_shared
         self._callers: dict[_ThrottleKey, _CallerThrottle] = {}
 
     def record_denied_request(self, error: ClaudeBenchError, kind: str, address: str, path: str) -> None:
@@ -194,7 +202,7 @@ class SecurityEventRecorder:
         `caller` matters only if it is `OTHERS`, the counter that callers beyond `CALLERS_MAX` share.
         """
         trace = event.trace
-        name = (event.trace.person or UNKNOWN) if self.is_shared() else event.caller
+        name = (event.trace.person or UNKNOWN) if self._is_shared() else event.caller
         if caller == OTHERS:  # the event covers several callers, so it must not name the last one
             trace = TraceContext(role=trace.role)
             name = OTHERS

@@ -120,10 +120,11 @@ async def test_a_removed_worktree_stays_removed(agents: RawClient, operator: Raw
 async def test_a_call_ends_while_the_store_is_down(tmp_path: Path) -> None:
     """The scan after a call runs although the call's task cannot be looked up."""
     unconnected = Connection(StoreAddress(socket=str(tmp_path / "missing.sock")))
-    events = UndoEvents(unconnected, Snapshots(tmp_path, LIMITS, is_on=True), str, list_cache={})
+    events = UndoEvents(unconnected, str, list_cache={})
+    snapshots = Snapshots(tmp_path, LIMITS, events, is_on=True)
     scan = AsyncMock(return_value=None)
 
     with pytest.raises(Unavailable):
-        await events.record_call(CallStart(workspace="w", agent="ada", summary=""), scan())
+        await events.record_call(CallStart(workspace="w", agent="ada", summary=""), scan(), snapshots)
 
     scan.assert_awaited_once()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import TYPE_CHECKING
+from unittest.mock import AsyncMock
 
 import psutil
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 async def test_no_process_is_left(tmp_path: Path) -> None:
     """When `run` has ended, so has its process."""
-    snapshots = Snapshots(tmp_path / "undo", UndoLimits(7, 2**30), is_on=True)
+    snapshots = Snapshots(tmp_path / "undo", UndoLimits(7, 2**30), AsyncMock(), is_on=True)
     running = asyncio.create_task(snapshots.run())
     await asyncio.sleep(0)
     await snapshots.request("list_protection")

@@ -25,15 +25,11 @@ EXPIRE_EVERY_S = 86_400.0
 
 
 def _services(server: Services) -> Iterable[object]:
-    """Create the undo services, and connect them so that each tool call's changes are recorded when it ends."""
     settings = server.settings
     limits = UndoLimits(settings.undo_days, settings.undo_max_mb * 2**20)
-    snapshots = Snapshots(
-        settings.data_dir.resolve() / "undo", limits, is_on=settings.undo == "on", wait_s=settings.timeouts.snapshot_s
-    )
-    events = undo.UndoEvents(server.connection, snapshots, server.given_ms, list_cache={})
-    snapshots.on_end = events.record_call
-    snapshots.on_background_loss = events.record_changes
+    events = undo.UndoEvents(server.connection, server.given_ms, list_cache={})
+    folder = settings.data_dir.resolve() / "undo"
+    snapshots = Snapshots(folder, limits, events, is_on=settings.undo == "on", wait_s=settings.timeouts.snapshot_s)
     server[ProtectionGaps].add_source(snapshots.gaps.find)
     return snapshots, events
 

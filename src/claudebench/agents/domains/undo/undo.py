@@ -131,11 +131,12 @@ class UndoEvents:
     """
 
     connection: Connection
-    snapshots: Snapshots
     given_ms: Callable[[], str]  # replaces the store's clock in tests; returns '' in production
     list_cache: dict[tuple[str, str], asyncio.Task[tuple[list[model.SavedCall] | None, int]]]
 
-    async def record_call(self, start: model.CallStart, ending: Awaitable[model.EndedCall | None]) -> None:
+    async def record_call(
+        self, start: model.CallStart, ending: Awaitable[model.EndedCall | None], snapshots: Snapshots
+    ) -> None:
         """Wait for a call's final scan. If it changed something, store its task, emit an event and report any loss."""
         try:
             # Look up the task right away: by the end of the scan, the agent may have finished it or claimed another.
@@ -149,7 +150,7 @@ class UndoEvents:
         if not ended:
             return
         if task_number:
-            await self.snapshots.request("set_task", ended.id, f"t-{task_number}")
+            await snapshots.request("set_task", ended.id, f"t-{task_number}")
         await self.record_changes(start, ended)
 
     async def record_changes(self, start: model.CallStart, ended: model.EndedCall) -> None:
@@ -214,10 +215,12 @@ async def preview(
 
 
 @handler("undo.apply", right="operator", policy=UNLIMITED)
-async def apply(request: ApplyUndo, context: Context, events: UndoEvents, checkouts: CheckoutFinder) -> model.UndoPlan:
+async def apply(
+    request: ApplyUndo, context: Context, events: UndoEvents, snapshots: Snapshots, checkouts: CheckoutFinder
+) -> model.UndoPlan:
     """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
-    selection = await _build_selection(request, context, events.snapshots, checkouts)
-    plan: model.UndoPlan = await events.snapshots.request("undo", selection, request.fingerprint)
+    selection = await _build_selection(request, context, snapshots, checkouts)
+    plan: model.UndoPlan = await snapshots.request("undo", selection, request.fingerprint)
     if plan.undo_id:  # an undo that changed nothing has no id
         origin = msgspec.structs.replace(context.origin(), workspace=plan.workspace, idempotency=None)
         with suppress(ClaudeBenchError):  # the files are restored, so report success even if the store is down
