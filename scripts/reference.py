@@ -885,7 +885,7 @@ def _reasons(path: Path, methods: Sequence[str]) -> Iterator[str]:
     """Yield the arguments of the calls of some methods in a module, with `...` for their variable parts."""
     for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in methods:
-            (reason,) = node.args
+            reason = node.args[0]
             parts = reason.values if isinstance(reason, ast.JoinedStr) else [reason]
             text = "".join(str(part.value) if isinstance(part, ast.Constant) else "..." for part in parts)
             yield f"code in another language {text}" if path.stem.endswith(("_code", "side_effects")) else text
