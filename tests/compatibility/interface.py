@@ -44,7 +44,7 @@ INTERNAL = {
     "AsyncClient": "is_crowded",
     "Context": "begin_attempt begin_wait fingerprint has_changed record_change waited_ns",
     "Decision": "because command consequence effects file_use only_discards",
-    "Job": "awaited restore_report set_waiting take_report",
+    "Job": "awaited key mark_cancelled restore_report set_mask set_waiting take_report",
     "Key": "lua parts",
     "PartitionLease": "arguments",
     "Server": "launcher",

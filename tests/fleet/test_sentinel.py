@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from claudebench import AsyncClient
+from claudebench.client.worker.claiming import TaskClaims
 from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, parse_info
@@ -166,7 +167,9 @@ async def test_a_stored_reply_and_a_refusal_wait_for_the_replica(tmp_path: Path)
         assert [(type(each), each.outcome) for each in errors] == [(Unavailable, "unknown"), (Unavailable, "not_done")]  # type: ignore[union-attr]
 
 
-async def test_a_worker_starts_no_task_whose_claim_is_not_confirmed(tmp_path: Path) -> None:
+async def test_a_worker_starts_no_task_whose_claim_is_not_confirmed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A failover could revert that claim, and the task would run twice. It starts when the replica is back."""
     async with (
         SentinelStore(tmp_path / "store") as store,
@@ -178,15 +181,18 @@ async def test_a_worker_starts_no_task_whose_claim_is_not_confirmed(tmp_path: Pa
         started: list[str] = []
         recoveries: list[object] = []
 
-        class CountingLoop(TaskLoop):
-            async def _recover(self, key: tuple[str, int]) -> None:
-                recoveries.append(key)
-                await super()._recover(key)
+        recover = TaskClaims._recover
+
+        async def count_recovery(claims: TaskClaims, key: tuple[str, int]) -> None:
+            recoveries.append(key)
+            await recover(claims, key)
+
+        monkeypatch.setattr(TaskClaims, "_recover", count_recovery)
 
         async def execute(job: Job) -> None:
             started.append(job.id)
 
-        loop = CountingLoop(worker_client, "w", execute)
+        loop = TaskLoop(worker_client, "w", execute)
         loop.throttle(0)
         running = asyncio.create_task(loop.run())
         await client.call("task.create", text="once")

@@ -22,6 +22,8 @@ CancelReason = Literal["lost", "timeout", "stopped"]
 OutputKind = Literal["log", "message", "call", "setup", "check", "note"]
 """What a task's output is: a program's log, an agent's message or tool call, the output of the setup or of a check, or
 the worker's note. There is no kind for the user's words, so no output can pass for them."""
+TaskKey = tuple[str, int]
+"""Id and epoch of a task, which differ between its attempts."""
 NOTE_START = "[ClaudeBench: "
 OUTPUT_MAX = 1_048_576  # bytes of output per task
 OUTPUT_CALL_MAX = 65_536  # bytes of output per `task.report` call
@@ -58,6 +60,20 @@ class OutputText(NamedTuple):
 
     kind: OutputKind
     text: str
+
+
+class JobProgress(NamedTuple):
+    """How far a job has come. `share` is from 0 to 1."""
+
+    share: float
+    message: str
+
+
+class JobReport(NamedTuple):
+    """What a job has reported, as far as it fits into one call of `task.report`."""
+
+    progress: JobProgress | None
+    output: OutputText | None
 
 
 class FailTask(Exception):
@@ -136,6 +152,7 @@ class Job:
         "_progress",
         "awaited",
         "cancel_reason",
+        "key",
         "mask",
         "task",
         "task_json",
@@ -145,11 +162,12 @@ class Job:
         """Create a job from the reply of `task.claim`. `on_wait` is called in any thread when `awaited` has changed."""
         self.task = msgspec.convert(task_json, Task)
         self.task_json = task_json
+        self.key: TaskKey = (self.task.id, self.task.epoch)
         self.awaited: list[str] = []  # the ids of the tasks whose results the function is waiting for
         self.mask: Callable[[str], str] = str  # hides secrets in the output, error and question before they are sent
         self._on_wait = on_wait
         self.cancel_reason: CancelReason | None = None
-        self._progress: tuple[float, str] | None = None  # the latest share and message that were not sent yet
+        self._progress: JobProgress | None = None  # the latest one, unless it was sent
         self._output: deque[OutputText] = deque()  # chunks that were not sent yet
         self._output_left = OUTPUT_MAX
 
@@ -198,7 +216,7 @@ class Job:
 
     def progress(self, share: float, message: str = "") -> None:
         """Report the progress, from 0 to 1. The server receives the latest report about once a second."""
-        self._progress = (min(max(float(share), 0.0), 1.0), to_utf8(message[:MESSAGE_MAX]))
+        self._progress = JobProgress(min(max(float(share), 0.0), 1.0), to_utf8(message[:MESSAGE_MAX]))
 
     def log(self, text: str, kind: OutputKind = "log") -> None:
         """Add a line to the output of the task, which is sent about once a second and ends after 1 MiB."""
@@ -223,13 +241,18 @@ class Job:
             self.awaited.remove(id_)
         self._on_wait()
 
-    def take_report(self) -> dict[str, Any]:
-        """Return what was reported since the last call, as parameters of `task.report`; empty if there is nothing."""
-        report: dict[str, Any] = {}
+    def set_mask(self, mask: Callable[[str], str]) -> None:
+        """Set the function that hides secrets from now on."""
+        self.mask = mask
+
+    def mark_cancelled(self, reason: CancelReason) -> None:
+        """Record that the result is no longer wanted. The worker calls this before it interrupts the function."""
+        self.cancel_reason = reason
+
+    def take_report(self) -> JobReport | None:
+        """Return what was reported since the last call, or None if there is nothing."""
         progress = self._progress
         self._progress = None
-        if progress:
-            report["progress"], report["message"] = progress
         # Take only as much output of one kind as fits in one call. The rest stays queued for the next report.
         chunks: list[str] = []
         size = 0
@@ -239,18 +262,15 @@ class Job:
             if size > OUTPUT_CALL_MAX:
                 break
             chunks.append(self._output.popleft().text)
-        if chunks:
-            report["output"] = "".join(chunks)
-        if kind != "log":
-            report["kind"] = kind
-        return report
+        output = OutputText(kind, "".join(chunks)) if chunks else None
+        return JobReport(progress, output) if progress or output else None
 
-    def restore_report(self, report: dict[str, Any]) -> None:
+    def restore_report(self, report: JobReport) -> None:
         """Queue a report again that could not be sent. Newer progress is kept."""
-        if "progress" in report and not self._progress:
-            self._progress = (report["progress"], report["message"])
-        if "output" in report:
-            self._output.appendleft(OutputText(report.get("kind", "log"), report["output"]))
+        if report.progress and not self._progress:
+            self._progress = report.progress
+        if report.output:
+            self._output.appendleft(report.output)
 
 
 def create_local_job(type_: str = "") -> Job:

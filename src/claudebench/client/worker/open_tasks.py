@@ -2,77 +2,58 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 from time import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench.base.agent_choice import split_agent
-from claudebench.base.identity import EVERYBODY, OWNER, member_of
+from claudebench.base.identity import member_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Collection
 
-    from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.client.generated.types import Task
+    from claudebench.client.worker.registration import WorkerProfile
 
 SOON_S = 900  # a worker waits for a delayed task that becomes ready within this time
 PAGE = 1000
 
 
-async def read_open_tasks(client: AsyncClient) -> list[dict[str, Any]]:
+async def read_open_tasks(server: AsyncCommands) -> list[Task]:
     """Return the tasks that are pending or in progress."""
-    tasks: dict[str, dict[str, Any]] = {}
+    tasks: dict[str, Task] = {}
     for status in ("in_progress", "pending", "in_progress"):  # a task can move either way between two calls
-        cursor: dict[str, Any] = {}
+        cursor = None
         while True:
-            page = await client.call("task.list", status=status, limit=PAGE, **cursor)
-            tasks |= {task["id"]: task for task in page["tasks"]}
-            if not page["hasMore"]:
+            page = await server.task.list(status=status, limit=PAGE, cursor=cursor)
+            tasks |= {task.id: task for task in page.tasks}
+            if not page.has_more:
                 break
-            cursor = {"cursor": page["nextCursor"]}
+            cursor = page.next_cursor
     return list(tasks.values())
 
 
-def can_do(registration: Mapping[str, Any], task: Mapping[str, Any]) -> bool:
-    """Return whether an instance has the task's type, roles and agent, and accepts its member's tasks."""
-    if task.get("type") not in registration.get("types", [None]):
-        return False
-    if not set(task["requires"]) <= set(registration["roles"]):
-        return False
-    if "agent" in task and split_agent(task["agent"]).agent not in registration.get("agents", ()):
-        return False
-    instance_member = member_of(registration["instanceId"]) or OWNER
-    accepted_members = {instance_member, *registration.get("fromMembers", ())}
-    return EVERYBODY in accepted_members or task.get("member", OWNER) in accepted_members
-
-
-async def find_unserved_members(client: AsyncClient, registration: Mapping[str, Any]) -> set[str]:
-    """Return the members whose ready tasks have no worker, but which this instance could run with `--from`."""
-    queues = (await client.call("task.backlog"))["unserved"]
-    open_to_all = {**registration, "fromMembers": [EVERYBODY]}
-    return {
-        queue.get("member", OWNER) for queue in queues if can_do(open_to_all, queue) and not can_do(registration, queue)
-    }
-
-
-async def find_missing_agents(client: AsyncClient, registration: Mapping[str, Any]) -> dict[str, list[str]]:
+async def find_missing_agents(server: AsyncCommands, profile: WorkerProfile) -> dict[str, list[str]]:
     """Return the agents that no live worker has, each with the pending tasks that this instance could do with it."""
     missing: dict[str, list[str]] = {}
-    for task in reversed(await read_open_tasks(client)):
-        if task["status"] == "pending" and "agent" in task and not can_do(registration, task):
-            agent = split_agent(task["agent"]).agent
-            if can_do({**registration, "agents": [agent]}, task):
-                missing.setdefault(agent, []).append(task["id"])
+    for task in reversed(await read_open_tasks(server)):
+        if task.status == "pending" and task.agent and not profile.can_do(task):
+            agent = split_agent(task.agent).agent
+            if replace(profile, agents=[agent]).can_do(task):
+                missing.setdefault(agent, []).append(task.id)
     if missing:
-        own_member = member_of(registration["instanceId"])
-        for instance in (await client.call("instance.list", limit=PAGE))["instances"]:
-            if instance["state"] != "OFFLINE" and member_of(instance["instanceId"]) == own_member:
-                for agent in instance["registration"].get("agents", ()):
+        own_member = member_of(profile.instance_id)
+        for instance in (await server.instance.list(limit=PAGE)).instances:
+            if instance.state != "OFFLINE" and member_of(instance.instance_id) == own_member:
+                for agent in instance.registration.get("agents", ()):
                     missing.pop(agent, None)
     return missing
 
 
 async def expects_task(
-    client: AsyncClient, registration: Mapping[str, Any], skipped_agents: Collection[str] = (), only_task: str = ""
+    server: AsyncCommands, profile: WorkerProfile, skipped_agents: Collection[str] = (), only_task: str = ""
 ) -> bool:
     """Return whether this instance may soon get a task, so that it is worth waiting.
 
@@ -82,22 +63,20 @@ async def expects_task(
 
     Only instances with a `deadAfterMs` as short as ours count as workers. A user or a session can hold a task for days.
     """
-    tasks = await read_open_tasks(client)
-    instances = (await client.call("instance.list", limit=PAGE))["instances"]
-    workers = {
-        instance["instanceId"] for instance in instances if instance["deadAfterMs"] <= registration["deadAfterMs"]
-    }
-    running = {task["id"] for task in tasks if task["status"] == "in_progress" and task.get("assignedTo") in workers}
+    tasks = await read_open_tasks(server)
+    instances = (await server.instance.list(limit=PAGE)).instances
+    workers = {instance.instance_id for instance in instances if instance.dead_after_ms <= profile.dead_after_ms}
+    running = {task.id for task in tasks if task.status == "in_progress" and task.assigned_to in workers}
 
-    def is_expected(task: Mapping[str, Any]) -> bool:
+    def is_expected(task: Task) -> bool:
         """Return whether this instance may soon get the task. A running one counts, because its worker may die."""
-        if task.get("agent") in skipped_agents or only_task not in {"", task["id"]}:
+        if task.agent in skipped_agents or only_task not in {"", task.id}:
             return False
-        if task["status"] == "in_progress":
-            return task["id"] in running
-        is_soon = "runAt" not in task or datetime.fromisoformat(task["runAt"]).timestamp() < time() + SOON_S
-        is_free = task.get("assignedTo") in {None, registration["instanceId"]} and "question" not in task
-        waits_only_for_running = set(task.get("openDependencies", ())) <= running
-        return is_soon and is_free and not task.get("blocked") and waits_only_for_running
+        if task.status == "in_progress":
+            return task.id in running
+        is_soon = not task.run_at or datetime.fromisoformat(task.run_at).timestamp() < time() + SOON_S
+        is_free = task.assigned_to in {None, profile.instance_id} and not task.question
+        waits_only_for_running = set(task.open_dependencies or ()) <= running
+        return is_soon and is_free and not task.blocked and waits_only_for_running
 
-    return any(can_do(registration, task) and is_expected(task) for task in tasks)
+    return any(profile.can_do(task) and is_expected(task) for task in tasks)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from datetime import timedelta
+from enum import Enum, auto
 from traceback import format_exception
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from claudebench.client.typed_calls import PreparedCall, prepare
 from claudebench.client.worker.job import (
     AskUser,
     FailTask,
@@ -21,18 +23,31 @@ from claudebench.client.worker.job import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    import msgspec
+
 
 ERROR_CHARACTERS_MAX = 2_000
 QUESTION_CHARACTERS_MAX = 4_000
 MINUTE_S = 60
 QUICK_LINES_MAX = 20  # see `OutcomeLog`
+
+
+class OutcomeKind(Enum):
+    """What an outcome does to its task."""
+
+    COMPLETED = auto()
+    FAILED = auto()
+    RELEASED = auto()
+    ASKED = auto()
+    SPLIT = auto()
+
+
 ENDINGS = {
-    "task.complete": "completed",
-    "task.fail": "failed",
-    "task.release": "released",
-    "task.ask": "left a question",
-    "task.split": "was split",
+    OutcomeKind.COMPLETED: "completed",
+    OutcomeKind.FAILED: "failed",
+    OutcomeKind.RELEASED: "released",
+    OutcomeKind.ASKED: "left a question",
+    OutcomeKind.SPLIT: "was split",
 }
 
 log = logging.getLogger("claudebench.worker")
@@ -51,19 +66,16 @@ def _mask_secrets(record: logging.LogRecord) -> bool:
 
 
 class Outcome(NamedTuple):
-    """How a job ended, as the command that reports it to the server. The sender adds `instanceId` to `params`."""
+    """How a job ended, with the call that reports it to the server. `size` is its approximate size in bytes."""
 
     job: Job
-    method: str
-    params: dict[str, Any]
-
-    @property
-    def size(self) -> int:
-        """The approximate size in bytes."""
-        return len(self.params.get("result", b"")) + len(self.params.get("error", ""))
+    kind: OutcomeKind
+    call: PreparedCall[Any]
+    size: int = 0
+    error: str = ""
 
 
-def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool) -> Outcome | None:
+def find_outcome(job: Job, execution: asyncio.Future[Any], instance_id: str, *, is_stopping: bool) -> Outcome | None:
     """Return how a job ended, or None if the task is no longer held.
 
     While the worker stops, a failure is a release: the same signal may have ended a program of the job.
@@ -73,47 +85,66 @@ def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool)
         return None
     if job.cancel_reason == "timeout":
         timeout_s = (job.task.timeout_ms or 0) / 1000
-        return failed(job, f"the time limit of {timeout_s:g} s was exceeded", retryable=True)
+        return failed(job, instance_id, f"the time limit of {timeout_s:g} s was exceeded", retryable=True)
     if error:
-        release = _find_release(job, error)
+        release = _find_release(job, instance_id, error)
         if release:
             return release
     try:
-        return _outcome(job, "task.complete", {"result": encode_result(execution.result())})
+        return _completed(job, instance_id, encode_result(execution.result()))
     except FailTask as failure:
-        outcome = failed(job, str(failure), retryable=failure.retryable)
+        outcome = failed(job, instance_id, str(failure), retryable=failure.retryable)
     except BaseException as failure:  # noqa: BLE001 - stored with the task
         log_exception(job, failure)
-        outcome = failed(job, last_line(failure), retryable=True)
+        outcome = failed(job, instance_id, last_line(failure), retryable=True)
     if is_stopping:
-        log.warning(
-            "%s failed while the worker stops, and is released: %s", job.id, _printable(outcome.params["error"])
-        )
-        return _find_release(job, ReleaseTask())
+        log.warning("%s failed while the worker stops, and is released: %s", job.id, _printable(outcome.error))
+        return _find_release(job, instance_id, ReleaseTask())
     return outcome
 
 
-def _find_release(job: Job, error: BaseException) -> Outcome | None:
+def _find_release(job: Job, instance_id: str, error: BaseException) -> Outcome | None:
     """Return the outcome that hands the task back without failing it, or None if the exception is a failure."""
+    id_, epoch = job.key
     if isinstance(error, AskUser):
         question = to_utf8(job.mask(error.question).strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
-        return _outcome(job, "task.ask", {"question": question, "kind": error.kind})
+        ask = prepare(
+            lambda server: server.task.ask(id_, question, instance_id=instance_id, epoch=epoch, kind=error.kind)
+        )
+        return Outcome(job, OutcomeKind.ASKED, ask)
     if isinstance(error, SplitTask):
-        return _outcome(job, "task.split", {"parts": error.parts, "sandboxed": error.sandboxed})
+        split = prepare(
+            lambda server: server.task.split(
+                id_, error.parts, instance_id=instance_id, epoch=epoch, sandboxed=error.sandboxed
+            )
+        )
+        return Outcome(job, OutcomeKind.SPLIT, split)
     if not isinstance(error, ReleaseTask) and job.cancel_reason != "stopped":
         return None
-    delay_s = error.delay_s if isinstance(error, ReleaseTask) else 0.0
-    return _outcome(job, "task.release", {"delayMs": round(delay_s * 1000), "counted": not isinstance(error, Paused)})
+    delay_ms = round(error.delay_s * 1000) if isinstance(error, ReleaseTask) else 0
+    counted = not isinstance(error, Paused)
+    release = prepare(
+        lambda server: server.task.release(
+            id_, instance_id=instance_id, epoch=epoch, delay_ms=delay_ms, counted=counted
+        )
+    )
+    return Outcome(job, OutcomeKind.RELEASED, release)
 
 
-def failed(job: Job, error: str, *, retryable: bool = False) -> Outcome:
+def _completed(job: Job, instance_id: str, result: msgspec.Raw) -> Outcome:
+    id_, epoch = job.key
+    complete = prepare(lambda server: server.task.complete(id_, instance_id=instance_id, epoch=epoch, result=result))
+    return Outcome(job, OutcomeKind.COMPLETED, complete, len(result))
+
+
+def failed(job: Job, instance_id: str, error: str, *, retryable: bool = False) -> Outcome:
     """Return the outcome of an attempt that failed."""
+    id_, epoch = job.key
     error = to_utf8(job.mask(error)[:ERROR_CHARACTERS_MAX])
-    return _outcome(job, "task.fail", {"error": error, "retryable": retryable})
-
-
-def _outcome(job: Job, method: str, params: Mapping[str, Any]) -> Outcome:
-    return Outcome(job, method, {"id": job.id, "epoch": job.epoch, **params})
+    fail = prepare(
+        lambda server: server.task.fail(id_, instance_id=instance_id, epoch=epoch, error=error, retryable=retryable)
+    )
+    return Outcome(job, OutcomeKind.FAILED, fail, len(error), error)
 
 
 def show_log() -> None:
@@ -136,13 +167,13 @@ class OutcomeLog:
 
     def add(self, job: Job, outcome: Outcome | None, duration_s: float) -> None:
         """Log how a job ended. Without an outcome, its task was taken away."""
-        is_quick = outcome is not None and outcome.method == "task.complete" and duration_s < 1
+        is_quick = outcome is not None and outcome.kind is OutcomeKind.COMPLETED and duration_s < 1
         if is_quick:
             self._quick_completions += 1
         level = logging.DEBUG if is_quick and self._quick_completions > QUICK_LINES_MAX else logging.INFO
         if log.isEnabledFor(level):
-            ending = ENDINGS[outcome.method] if outcome else "was cancelled or has another worker"
-            error = _printable(f": {outcome.params['error']}") if outcome and "error" in outcome.params else ""
+            ending = ENDINGS[outcome.kind] if outcome else "was cancelled or has another worker"
+            error = _printable(f": {outcome.error}") if outcome and outcome.kind is OutcomeKind.FAILED else ""
             log.log(level, "%s %s %s after %s%s", job.id, _printable(job.text), ending, _duration(duration_s), error)
 
     def summarise(self) -> None:

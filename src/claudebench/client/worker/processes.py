@@ -302,7 +302,7 @@ def _enter_process(function: Any, stack: ExitStack) -> None:
 
 def _cancel(job: Job, *_: object) -> NoReturn:
     """Handle the `CANCEL` signal in a pool process, by raising `JobCancelled` inside the running function."""
-    job.cancel_reason = "stopped"
+    job.mark_cancelled("stopped")
     raise JobCancelled
 
 

@@ -15,8 +15,11 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol, Self, TypedDict, TypeVar, Unpack
 
+import msgspec
+
 from claudebench.base.secrets.secret_names import MASK, names_secret
 from claudebench.client.command_group import CallOptions
+from claudebench.client.generated.types import TaskRetryPolicy
 from claudebench.client.worker.around import KEEP_UNDEFINED_NAMES
 from claudebench.client.worker.job import FailTask, Job, ReleaseTask, create_local_job, current_job
 from claudebench.client.worker.outcome import log
@@ -376,10 +379,11 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         return changed
 
     @property
-    def retry_policy(self) -> dict[str, int]:
+    def retry_policy(self) -> TaskRetryPolicy:
         """The fields of `task.create` that `retries`, `retry_delay_s` and `timeout_s` set."""
         options = self._options.items()
-        return {FIELDS[name].name: FIELDS[name].convert(value) for name, value in options if name in RETRY_OPTIONS}
+        fields = {FIELDS[name].name: FIELDS[name].convert(value) for name, value in options if name in RETRY_OPTIONS}
+        return msgspec.convert(fields, TaskRetryPolicy)
 
     def enqueue(self, /, *args: Arguments.args, **arguments: Arguments.kwargs) -> EnqueuedTask[Result]:
         """Create a task that calls this function with these arguments.

@@ -248,8 +248,8 @@ class Worker:
                 from_members=self.from_members,
                 types=sorted(self._functions),
                 retry_policies={type_: function.retry_policy for type_, function in self._functions.items()},
+                stop_within_s=stop_within_s,
             )
-            loop.stop_within_s = stop_within_s
             if self._owns_process:
                 loop.watchdog.allow_to_end_process()
             types = ", ".join(sorted(self._functions))

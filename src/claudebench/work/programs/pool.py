@@ -155,7 +155,7 @@ class ProgramPool:
         if self._queue_pause_reason or not usable:
             delay_s = 0 if self._queue_pause_reason else min(state.delay_s for state in candidates)
             if (delay_s or chosen) and self._task_loop:
-                self._task_loop.is_patient = True  # the worker has delayed the task, so it must not end without it
+                self._task_loop.become_patient()  # the worker has delayed the task, so it must not end without it
             raise Paused("; ".join(self.reasons), delay_s)
         matching = [state for state in usable if state.program.name == preferred]
         # Another model of the same agent can still resume the conversation.
@@ -325,15 +325,16 @@ class ProgramPool:
         """Limit the loop's claims: none while the queue is paused, and only probes while all programs are paused."""
         if not self._task_loop:
             return
-        self._task_loop.skipped_agents = self._list_choices(lambda state: state.is_waiting and not state.is_awaited)
+        skipped = self._list_choices(lambda state: state.is_waiting and not state.is_awaited)
         states = self._defaults
         if self._queue_pause_reason:
-            self._task_loop.throttle(jobs_max=0, is_awaited=False)
+            self._task_loop.throttle(jobs_max=0, is_awaited=False, skipped_agents=skipped)
         elif all(state.reason for state in states):
             ready_for_probe = [state for state in states if not state.is_waiting]
-            self._task_loop.throttle(len(ready_for_probe), is_awaited=any(state.is_awaited for state in states))
+            is_awaited = any(state.is_awaited for state in states)
+            self._task_loop.throttle(len(ready_for_probe), is_awaited=is_awaited, skipped_agents=skipped)
         else:
-            self._task_loop.throttle(jobs_max=None)
+            self._task_loop.throttle(jobs_max=None, skipped_agents=skipped)
 
     async def _follow_clock(self) -> None:
         """Periodically allow the probes that are due, and resume programs whose probe has run long enough."""

@@ -20,7 +20,7 @@ CHECK_S = 10.0
 @asynccontextmanager
 async def follow_queue(loop: TaskLoop, client: AsyncClient, least: int, most: int) -> AsyncIterator[None]:
     """Adapt the concurrency of a loop every ten seconds, from `least` to `most`."""
-    loop.concurrency = least
+    loop.set_concurrency(least)
     following = asyncio.create_task(_follow(loop, client, least, most)) if most > least else None
     try:
         yield
@@ -35,7 +35,7 @@ async def _follow(loop: TaskLoop, client: AsyncClient, least: int, most: int) ->
         await asyncio.sleep(CHECK_S)
         with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
             waiting_ms = (await client.task.backlog()).waiting_ms
-            loop.concurrency = choose_concurrency(loop.concurrency, loop.running, waiting_ms, (least, most))
+            loop.set_concurrency(choose_concurrency(loop.concurrency, loop.running, waiting_ms, (least, most)))
 
 
 def choose_concurrency(current: int, running: int, waiting_ms: int, limits: tuple[int, int]) -> int:

@@ -111,8 +111,8 @@ class RunEndReporter:
         for record in records:
             self._report_task(record.task_id, "waits", link_pull_request(record).describe())
             for task in tasks:
-                if record.task_id in task["dependsOn"]:
-                    self._report_task(task["id"], "waits", f"until {record.task_id} is merged")
+                if record.task_id in task.depends_on:
+                    self._report_task(task.id, "waits", f"until {record.task_id} is merged")
 
     async def _read_problems(
         self, pull_requests: list[PullRequestRecord]

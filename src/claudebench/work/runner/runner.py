@@ -90,7 +90,7 @@ class MergeQueueRunner:
             Exception: any other outcome, as `TaskLoop` expects it. The work then stays in its worktree.
         """
         self._reporter.set_stage(job, TaskStage.PREPARING)
-        job.mask = self.repository.screener.mask
+        job.set_mask(self.repository.screener.mask)
         try:
             pull_request = await self.queues.assign(job.task)
             has_ended_pull = bool(pull_request and not pull_request.is_active)
@@ -177,7 +177,7 @@ class MergeQueueRunner:
     async def _land(self, job: Job, route: LandingRoute, *, has_ended_pull: bool) -> CodingAttempt:
         """Do whatever the task still needs, and return the attempt with its change's final record."""
         repository, series, lander = route
-        job.mask = repository.screener.mask
+        job.set_mask(repository.screener.mask)
         if has_ended_pull and not _needs_work(job, await self._read_change(job)):
             base = WorkBase(await repository.git.resolve("HEAD"))  # `read_base` would create the landing branch
         else:

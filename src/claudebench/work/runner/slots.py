@@ -37,4 +37,4 @@ class AgentSlots:
     def _count_waiting(self, difference: int) -> None:
         self._waiting_tasks += difference
         if self.loop:
-            self.loop.concurrency = min(self._agents + self._waiting_tasks, self.tasks_max)
+            self.loop.set_concurrency(min(self._agents + self._waiting_tasks, self.tasks_max))

@@ -79,7 +79,7 @@ class TargetRepair:
     def begin(self, loop: TaskLoop, task_id: str, failure: TargetFails) -> None:
         """Restrict a loop to the repair task."""
         self._repair = (loop, failure)
-        loop.only_task = task_id
+        loop.restrict_to(task_id)
         self._runner.repository.checker.begin_target_repair()
         if self._runner.queues.mode:
             self._watching = asyncio.create_task(self._end_after_merge(loop))
@@ -116,5 +116,5 @@ class TargetRepair:
 
     def _end(self, loop: TaskLoop) -> None:
         self._repair = None
-        loop.only_task = ""
+        loop.restrict_to("")
         self._runner.repository.checker.end_target_repair()

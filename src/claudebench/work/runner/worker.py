@@ -18,8 +18,9 @@ from claudebench.client.typed_calls import with_timeout
 from claudebench.client.worker.job import AskUser, Paused, ReleaseTask, SplitTask
 from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.client.worker.outcome import log, show_log
+from claudebench.client.worker.registration import HEARTBEAT_TIMEOUT_S
 from claudebench.client.worker.stop_signals import stopped_by_signals
-from claudebench.client.worker.task_loop import HEARTBEAT_TIMEOUT_S, TaskLoop
+from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.forge.issues.records import find_issue
@@ -246,7 +247,7 @@ async def run_one_task(client: AsyncClient, plan: WorkerPlan, task_id: str, repo
         return await _run_and_report(client, runner.run, reporter, job, is_revision=await runner.is_revision(job))
 
     loop = _create_loop(programs, plan, run_attempt, tasks_max=1)
-    loop.only_task = task_id
+    loop.restrict_to(task_id)
     try:
         with hold_project_folder(repository.state_dir, repository.project.directory), reporter.show():
             async with runner.lander.running(), programs.pool.control(loop), follow_workspace(loop, client, reporter):
@@ -306,15 +307,21 @@ async def _report_missing_sandbox(client: AsyncClient, plan: WorkerPlan, reporte
     """Report the tasks that wait because the user has switched the sandbox off. Return whether there are any."""
     if not plan.worktrees or plan.worktrees.project.sandbox is not False:
         return False
-    pending = [task for task in await read_open_tasks(client) if task["status"] == "pending"]
-    task_ids = [task["id"] for task in pending if SANDBOX_ROLE in task["requires"]]
+    pending = [task for task in await read_open_tasks(client) if task.status == "pending"]
+    task_ids = [task.id for task in pending if SANDBOX_ROLE in task.requires]
     if task_ids:
         text = f"{list_names(task_ids)} came from the sandbox and can run only there; type: claudebench work --sandbox"
         reporter.announce("unserved", text, tasks=task_ids)
     return bool(task_ids)
 
 
-def _create_loop(programs: ProgramRunner, plan: WorkerPlan, run_task: TaskExecutor, tasks_max: int) -> TaskLoop:
+def _create_loop(
+    programs: ProgramRunner,
+    plan: WorkerPlan,
+    run_task: TaskExecutor,
+    tasks_max: int,
+    is_source_busy: Callable[[], bool] = lambda: False,
+) -> TaskLoop:
     async def execute(job: Job) -> TaskResult:
         try:
             return await run_task(job)
@@ -331,6 +338,7 @@ def _create_loop(programs: ProgramRunner, plan: WorkerPlan, run_task: TaskExecut
         f"{plan.name}-{secrets.token_hex(4)}",
         execute,
         concurrency=tasks_max,
+        is_source_busy=is_source_busy,
         roles=roles,
         types=list(plan.types),
         from_members=list(plan.from_members),
@@ -362,8 +370,8 @@ async def _start_merge_queue(
             if forge:
                 forge.record_attempt()
 
-    loop = _create_loop(programs, plan, run_attempt, runner.slots.tasks_max)
-    loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
+    loop = _create_loop(programs, plan, run_attempt, runner.slots.tasks_max, lambda: bool(forge and forge.catch_up()))
+    loop.become_patient()  # with `until_empty`, also wait for tasks that will be ready soon
     runner.slots.loop = loop
     try:
         with hold_project_folder(repository.state_dir, repository.project.directory):
@@ -371,7 +379,6 @@ async def _start_merge_queue(
                 await _run_first_check(runner, repair, loop, plan, reporter)
                 await runner.hooks.announce_start(worktrees.check_path)
                 if forge:
-                    loop.is_source_busy = forge.catch_up
                     forge.poller.on_recovery = runner.retry_now
                     run_end.keeps_polling = not plan.until_empty
                 if not runner.queues.mode:

@@ -13,6 +13,7 @@ import pytest
 from claudebench import AsyncClient, FailTask, Job, JobCancelled, ReleaseTask, TaskFailed, Worker
 from claudebench.client import async_connection
 from claudebench.client.worker import task_function, task_loop
+from claudebench.client.worker.claiming import TaskClaims
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
@@ -378,22 +379,22 @@ async def test_a_released_task_runs_again(worker: Worker) -> None:
 async def test_a_task_whose_claim_was_not_answered_runs(worker: Worker, monkeypatch: pytest.MonkeyPatch) -> None:
     """A task that the server gave to this instance runs once, even if the reply of the claim got lost."""
     calls: list[str] = []
-    instances: list[task_loop.TaskLoop] = []
+    instances: list[TaskClaims] = []
 
     @worker.task()
     async def count(job: Job) -> int:
         calls.append(job.id)
         return len(calls)
 
-    accept = task_loop.TaskLoop._accept
+    accept = TaskClaims.accept
 
-    def lose_first(loop: task_loop.TaskLoop, reply: Any, *args: Any, **options: Any) -> None:
+    def lose_first(claims: TaskClaims, claim: Any, reply: Any, *args: Any, **options: Any) -> None:
         if reply["tasks"] and not instances:
-            instances.append(loop)
+            instances.append(claims)
             reply = {"claimed": False, "tasks": []}
-        accept(loop, reply, *args, **options)
+        accept(claims, claim, reply, *args, **options)
 
-    monkeypatch.setattr(task_loop.TaskLoop, "_accept", lose_first)
+    monkeypatch.setattr(TaskClaims, "accept", lose_first)
     async with running(worker):
         assert await (await count.enqueue_async()).result_async(timeout_s=60) == 1
     assert len(calls) == len(instances) == 1

@@ -14,7 +14,7 @@ from tests.integration.client.worker.test_worker import running
 from tests.integration.client.worker.test_worker_processes import started
 
 from claudebench import FailTask, Job, TaskFailed, Worker
-from claudebench.client.worker import task_function, task_loop
+from claudebench.client.worker import claiming, running_jobs, task_function, task_loop
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
@@ -30,8 +30,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 def worker(shared: Server, monkeypatch: pytest.MonkeyPatch) -> Worker:
     """A worker with one slot and little patience, in a new workspace."""
     monkeypatch.setattr(task_loop, "HEARTBEAT_S", 0.05)
-    monkeypatch.setattr(task_loop, "ABANDON_S", 0.05)
-    monkeypatch.setattr(task_loop, "STUCK_DELAY_S", 0.5)
+    monkeypatch.setattr(running_jobs, "ABANDON_S", 0.05)
+    monkeypatch.setattr(running_jobs, "STUCK_DELAY_S", 0.5)
     monkeypatch.setattr(task_function, "EXPLAIN_AFTER_S", 0.05)
     monkeypatch.setattr(task_function, "SHARED_WAIT_MAX_S", 0.05)
     return Worker("tester", url=shared.url, workspace=uuid4().hex)
@@ -208,7 +208,7 @@ async def test_a_long_wait_is_logged(
     worker: Worker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A function that waits for its own result does not hang in silence."""
-    monkeypatch.setattr(task_loop, "LOG_WAIT_AFTER_S", 0)
+    monkeypatch.setattr(claiming, "LOG_WAIT_AFTER_S", 0)
     caplog.set_level("INFO", "claudebench.worker")
 
     @worker.task()

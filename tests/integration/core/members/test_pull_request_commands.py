@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import pytest
 from msgspec import convert
@@ -15,13 +15,13 @@ from claudebench.client.records.change import LineComment
 from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestState
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.open_tasks import expects_task
+from claudebench.client.worker.registration import WorkerProfile
 from claudebench.errors import Conflict, Unauthorized
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from tests.support.team import Team
 
-    from claudebench.client.async_client import AsyncClient
 
 REVIEW = PullRequestFeedback(kind="review", keys=["review-1"], reason="Rename it")
 
@@ -65,8 +65,8 @@ async def test_a_waiting_task_names_the_pull_request(team: Team, capsys: pytest.
         await user.call("change.approve", id="t-1", digest="")
     with pytest.raises(Conflict, match=PULL_URL):
         await user.call("change.request_merge", changes=[{"id": "t-1", "digest": ""}])
-    worker = {"instanceId": "ada/w", "roles": [], "deadAfterMs": 1_000}
-    assert not await expects_task(cast("AsyncClient", user), worker)
+    worker = WorkerProfile(instance_id="ada/w", capacity=1, dead_after_ms=1_000)
+    assert not await expects_task(ForwardedCommands(user.call), worker)
 
 
 async def test_huge_feedback_is_delivered(team: Team) -> None:

@@ -15,9 +15,10 @@ from tests.integration.command_line import run_command
 from tests.support.sample_tasks import make_job
 
 from claudebench.client.async_client import AsyncClient
-from claudebench.client.worker import task_loop
+from claudebench.client.worker import stop_policy, task_loop
 from claudebench.client.worker.job import FailTask, Job, Paused
 from claudebench.client.worker.open_tasks import expects_task
+from claudebench.client.worker.registration import WorkerProfile
 from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.errors import Unavailable
 from claudebench.testing import eventually
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 HOUR_S = 3600
-ME = {"instanceId": "me", "roles": [], "deadAfterMs": 600_000}
+ME = WorkerProfile(instance_id="me", capacity=1, dead_after_ms=600_000)
 
 
 class WallClock:
@@ -86,7 +87,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> WallClock:
     monkeypatch.setattr(pool, "PUBLISH_S", 0.02)
     monkeypatch.setattr(task_loop, "WAIT_UNTIL_EMPTY_MS", 20)
     monkeypatch.setattr(task_loop, "HEARTBEAT_S", 0.1)
-    monkeypatch.setattr(task_loop, "DEAD_AFTER_MS", ME["deadAfterMs"])
+    monkeypatch.setattr(task_loop, "DEAD_AFTER_MS", ME.dead_after_ms)
     return found
 
 
@@ -194,7 +195,7 @@ async def test_failures_at_once_open_a_circuit(
     """It costs five attempts. The probes reach the good tasks behind bad ones, or else `--until-empty` gives up."""
     await create(api, *"1" * bad, *"0" * good)
     worker = PausingWorker(api, exit_code_in_text)
-    worker.loop.concurrency = 1
+    worker.loop.set_concurrency(1)
     async with worker.running() as running:
 
         def has_ended() -> bool:
@@ -208,7 +209,7 @@ async def test_failures_at_once_open_a_circuit(
     assert await read(api, "status", "attempts", "releases") == expected
     reason = "claude is paused, because it fails at once on task after task: no such model"
     assert worker.pool.reasons == [reason] * (failed < bad and not good)
-    assert worker.loop.is_patient == (failed < bad)
+    assert worker.loop._stop_policy._is_patient == (failed < bad)
 
 
 async def test_retries_and_slow_failures_open_no_circuit(api: AsyncClient) -> None:
@@ -323,9 +324,9 @@ async def test_a_patient_worker_waits_for_another_one(api: AsyncClient, monkeypa
             raise Unavailable("the server restarts")
         return looks[-1]
 
-    monkeypatch.setattr(task_loop, "expects_task", look)
+    monkeypatch.setattr(stop_policy, "expects_task", look)
     worker = PausingWorker(api, exit_code_in_text)
-    worker.loop.is_patient = True
+    worker.loop.become_patient()
     async with worker.running() as running:
         await eventually(lambda: len(looks) > 2)
         await api.call("task.complete", id="t-1", instanceId="other")

@@ -24,7 +24,8 @@ def test_a_report_fits_into_a_request() -> None:
     job.log(text)
     reports = []
     while report := job.take_report():
-        reports.append(report["output"])
+        assert report.output
+        reports.append(report.output.text)
 
     assert "".join(reports) == text + "\n"
     assert max(len(msgspec.json.encode(each)) for each in reports) <= OUTPUT_CALL_MAX

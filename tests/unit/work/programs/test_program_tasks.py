@@ -85,7 +85,8 @@ def test_long_output_is_cut() -> None:
 
     stored = ""
     while report := job.take_report():
-        stored += report["output"]
+        assert report.output
+        stored += report.output.text
     assert OUTPUT_MAX - 30_000 < len(stored.encode()) <= OUTPUT_MAX
     assert stored.startswith("0 \ufffd\ufffd\nxxx")
     assert stored.endswith(f"{CUT}\n")

@@ -201,8 +201,7 @@ class AgentHelp:
                 self._reporter.end(job, outcome="")
             return {}
 
-        loop = TaskLoop(self._client, f"worker-{secrets.token_hex(4)}", execute, types=[TASK_TYPE])
-        loop.only_task = task_id
+        loop = TaskLoop(self._client, f"worker-{secrets.token_hex(4)}", execute, types=[TASK_TYPE], only_task=task_id)
         with self._reporter.show(), stopped_by_signals(loop, within_s=0):
             async with follow_workspace(loop, self._client, self._reporter):
                 await loop.run(until_empty=True)
