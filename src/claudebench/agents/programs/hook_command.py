@@ -49,6 +49,10 @@ FIRST_EVENTS = (b'"SessionStart"', b'"UserPromptSubmit"', b'"BeforeAgent"')  # t
 BLOCKED = 2  # the exit code that denies a call in every agent
 
 
+class ProxyFailure(ValueError):
+    """A response that a proxy has sent in place of the server."""
+
+
 def main(arguments: list[str]) -> NoReturn:
     """Handle the hook event on standard input, and exit."""
     code = _handle_event(arguments)
@@ -123,7 +127,7 @@ def _send_event(event: bytes, agent: str, url: str, token_file: str, wait_s: int
         agent, url, token_file, event, lambda body: post(path, body, headers, within_s, token_file)
     )
     if status in PROXY_FAILURES:
-        raise ValueError(CUT_OFF)
+        raise ProxyFailure(CUT_OFF)
     fields = decode(reply)
     if status == OK and isinstance(fields, dict):
         unknown_fields = fields.keys() - REPLY_FIELDS
@@ -171,7 +175,7 @@ def _handle_failure(
                 return retry()
             except (OSError, ValueError):
                 pass
-    if error.args == (CUT_OFF,) or starter.is_cut_off(url, options.get("--token-file", ""), error):
+    if isinstance(error, ProxyFailure) or starter.is_cut_off(url, options.get("--token-file", ""), error):
         problem = CUT_OFF
     fallback = outage.Outage(starter, url, problem)
     if reason := fallback.denial(agent, fields):

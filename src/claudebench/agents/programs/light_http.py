@@ -26,7 +26,6 @@ APPROVAL_WAIT_S = 300
 """How long hooks before a tool call can be held. A user may have to approve the call."""
 PROXY_FAILURES = (502, 504)
 CUT_OFF = "did not reply through its proxy"
-INCOMPLETE = "there is no complete response"
 SANDBOX_VARIABLE = "CLAUDEBENCH_IN_SANDBOX"  # set for an agent in the sandbox of `claudebench work`
 ANCESTORS_MAX = 8
 ROOT = 0  # user id
@@ -47,6 +46,10 @@ _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
 _NLM_F_REQUEST = 1
 _DIAG_REQUEST_BYTES = 72
+
+
+class IncompleteResponse(OSError):
+    """A response whose connection ended early, or whose head is too long."""
 
 
 def post(
@@ -284,7 +287,7 @@ def _read_response(connection: socket, until_s: float) -> tuple[bytes, bytes]:
         chunk = connection.recv(_CHUNK_BYTES)
         is_head_too_long = not size and len(received) >= HEAD_BYTES_MAX
         if not chunk or is_head_too_long:
-            raise OSError(INCOMPLETE)
+            raise IncompleteResponse("there is no complete response")
         received += chunk
         if not size:
             head_size = received.find(HEAD_END)

@@ -21,7 +21,7 @@ import os
 import sys
 from time import sleep, time
 
-from claudebench.agents.programs.light_http import INCOMPLETE, SANDBOX_VARIABLE, is_local
+from claudebench.agents.programs.light_http import SANDBOX_VARIABLE, IncompleteResponse, is_local
 from claudebench.agents.programs.light_json import decode, encode
 from claudebench.base.machine.data_dir import default_data_dir
 from claudebench.base.machine.file_locks import open_locked, try_to_lock, wait_for_lock
@@ -233,7 +233,7 @@ class ServerStarter:
 
     def is_cut_off(self, url: str, token_file: str, error: Exception) -> bool:
         """Whether a sidecar or tunnel closed the connection. Unlike an HTTP proxy, it cannot send the status 502."""
-        is_closed = isinstance(error, ConnectionResetError) or error.args == (INCOMPLETE,)
+        is_closed = isinstance(error, ConnectionResetError | IncompleteResponse)
         if not is_closed or SANDBOX_VARIABLE in os.environ:
             return False
         return bool(token_file) and is_local(url) and not self.serves(url)

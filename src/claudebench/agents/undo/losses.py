@@ -78,7 +78,7 @@ def is_small_edit(journal: Journal, call: RunningCall, changes: list[SavedChange
 
 
 @dataclass(slots=True)
-class DestroyedWork:
+class LossTally:
     """What a call has destroyed: the number of uncommitted lines by path, and the changes of unsaved files."""
 
     lines: dict[bytes, int]
@@ -114,7 +114,7 @@ def describe_loss(
     if _has_stashed(changes):
         return None
 
-    lost = DestroyedWork(lines={}, unsaved=[])
+    lost = LossTally(lines={}, unsaved=[])
     for checkout in call.roots:
         with suppress(Exception), CommittedFiles(os.fsdecode(checkout)) as commits:  # damage can raise any error
             lost.add_checkout(LossFinder(journal, call, changes, checkout, commits))
