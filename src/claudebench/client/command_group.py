@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 else:
 
     class KnownValues:
-        """`Literal` for type checkers, and `str` at run time, so that a newer server's values can be read."""
+        """A type that is `Literal` for type checkers, and `str` at run time, to accept a newer server's values."""
 
         def __class_getitem__(cls, _values: object) -> type[str]:
             return str
