@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.bench.scratch_project import CLAUDEBENCH, ScratchProject
 from claudebench.bench.scripted_agent import RUN, AgentScript
 from claudebench.client.async_client import AsyncClient
-from claudebench.client.records.change import ChangeState
+from claudebench.client.records.change import ChangeRecord, ChangeState
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing.conditions import eventually
 from claudebench.testing.server import serve
@@ -162,7 +162,8 @@ class Demo:
         self._hold_check.unlink()
         for task in ("t-4", "t-5", "t-6"):
             await self._finish(task, "landed")
-        _require("batch of 2" in (await self._wait_for("events", id="t-6", event="landed"))["text"], "no batch landed")
+        details = (await self._read_change("t-6")).details
+        _require(details is not None and sorted(details.check.batch) == ["t-5", "t-6"], "no batch landed")
         _require(await self._worker.wait() == 0, "the worker reports that not all tasks have landed")
 
     def _show_review(self) -> None:
@@ -194,16 +195,18 @@ class Demo:
         self._show(f"\n$ claudebench work --agents 6 --check {shlex.quote(CHECK)} --until-empty -- scripted-agent")
         self._worker = await self._project.start_worker(self._url, self._project.top, "--agents", "6", "--until-empty")
 
-    async def _wait_until_queued(self, task: str) -> None:
+    async def _read_change(self, task: str) -> ChangeRecord:
         token_file = self._project.folder / "data" / "token"
         async with AsyncClient(self._url, workspace=self._project.top.name, token_file=token_file) as client:
+            return await client.change.get(task)
 
-            async def is_queued() -> bool:
-                return ChangeState((await client.call("change.get", id=task))["state"]) is ChangeState.QUEUED
+    async def _wait_until_queued(self, task: str) -> None:
+        async def is_queued() -> bool:
+            return (await self._read_change(task)).state is ChangeState.QUEUED
 
-            with suppress(AssertionError):
-                await eventually(is_queued, STEP_WITHIN_S)
-            _require(await is_queued(), f"{task} does not wait for its check")
+        with suppress(AssertionError):
+            await eventually(is_queued, STEP_WITHIN_S)
+        _require(await is_queued(), f"{task} does not wait for its check")
 
     async def _finish(self, task: str, *events: str) -> None:
         """Let a task's agent exit, then wait for each of the worker's events and show it."""

@@ -11,6 +11,7 @@ import psutil
 from claudebench.testing.conditions import eventually
 
 if TYPE_CHECKING:
+    from claudebench.testing.client import RawClient
     from claudebench.testing.server import Server
 
 RECORDED_WITHIN_S = 600.0
@@ -44,10 +45,11 @@ def read_usage(pid: int, without: int | None = None) -> ProcessUsage:
 async def wait_until_recorded(server: Server) -> None:
     """Wait until the SQL record has the events of all workspaces."""
 
-    async def is_recorded(workspace: str) -> bool:
-        client.path = f"/w/{workspace}/rpc"
-        return not (await client.call("record.status"))["behindMs"]
+    async def is_recorded(client: RawClient) -> bool:
+        return not (await client.commands.record.status()).behind_ms
 
-    async with server.client(token=server.operator_token) as client:
-        for workspace in (await client.call("record.list_workspaces"))["workspaces"]:
-            await eventually(partial(is_recorded, workspace), RECORDED_WITHIN_S)
+    async with server.client(token=server.operator_token) as operator:
+        names = await operator.commands.record.list_workspaces()
+    for workspace in names.workspaces:
+        async with server.client(token=server.operator_token, workspace=workspace) as client:
+            await eventually(partial(is_recorded, client), RECORDED_WITHIN_S)

@@ -6,13 +6,17 @@ import asyncio
 import json
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import urlsplit
 
 from httptools import HttpParserUpgrade
 
 from claudebench.client.connection import CHUNK_BYTES, ResponseReader
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.errors import from_wire
+
+if TYPE_CHECKING:
+    from claudebench.client.generated.async_commands import AsyncCommands
 
 CALL_WITHIN_S = 30.0
 
@@ -47,6 +51,11 @@ class RawClient:
         self.timeout_s = timeout_s
         self.position = ""
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+
+    @property
+    def commands(self) -> AsyncCommands:
+        """The typed methods of `AsyncClient`, such as `commands.task.get("t-7")`, run by `call`."""
+        return ForwardedCommands(self.call)
 
     async def __aenter__(self) -> Self:
         return self

@@ -42,7 +42,7 @@ async def measure_circuit(fleet: DrillFleet) -> RecoveryRow:
             refused += 1
             await asyncio.sleep(RETRY_S)
         admitted_s = monotonic()
-        payments = len((await other.call("event.list", types=[PAID]))["events"])
+        payments = len((await other.commands.event.list(types=[PAID])).events)
     wrong_payments = abs(payments - 1)  # only the last call may have paid
     return _row(CIRCUIT, refused, wrong_payments, refused_s - failed_s, admitted_s - failed_s)
 
@@ -59,20 +59,20 @@ async def measure_full_queue(fleet: DrillFleet) -> RecoveryRow:
     """Fill a queue, and time the refusal of one more task. Then claim a task, and time the next creation."""
     await asyncio.to_thread(_fill_queue, fleet)
     async with fleet.servers[0].process.client(workspace=FULL_WORKSPACE, timeout_s=PATIENCE_S) as client:
-        await client.call("system.register", instanceId="helper", roles=[])
+        await client.commands.system.register(instance_id="helper", roles=[])
         began_s = monotonic()
         try:
-            await client.call("task.create", text="one too many")
+            await client.commands.task.create("one too many")
         except LimitReached:
             refused_s = monotonic()
         else:
             raise DrillFailed(f"a queue with {QUEUE_MAX:,} tasks accepted another one")
-        await client.call("task.claim", instanceId="helper")
+        await client.commands.task.claim("helper")
         taken_s = monotonic()
-        await client.call("task.create", text="the next one")
+        await client.commands.task.create("the next one")
         created_s = monotonic()
-        counts = await client.call("task.count")
-    lost = QUEUE_MAX + 1 - counts["pending"] - counts["inProgress"]
+        counts = await client.commands.task.count()
+    lost = QUEUE_MAX + 1 - counts.pending - counts.in_progress
     return _row(FULL_QUEUE, QUEUE_MAX, lost, refused_s - began_s, created_s - taken_s)
 
 

@@ -56,33 +56,29 @@ class Contenders:
         for turn in count(1):
             if self.is_over:
                 return
-            lock = await self.fleet.call(
-                "lock.acquire", name=LOCK, instanceId=name, leaseMs=LEASE_MS, timeoutMs=LEASE_MS
-            )
-            if lock["held"]:
-                if lock["term"] != held_term:
-                    self.terms.append(lock["term"])
-                held_term = lock["term"]
+            lock = await self.fleet.lock.acquire(name=LOCK, instance_id=name, lease_ms=LEASE_MS, timeout_ms=LEASE_MS)
+            if lock.held:
+                if lock.term != held_term:
+                    self.terms.append(lock.term)
+                held_term = lock.term
                 with suppress(Stale):  # the lease has ended during an outage, and another one has the lock
                     await self._add_one(f"{name}-{turn}")
                     if turn % CRASH_EVERY != 0:
-                        await self.fleet.call("lock.release", name=LOCK, instanceId=name, term=lock["term"])
+                        await self.fleet.lock.release(name=LOCK, instance_id=name, term=lock.term)
                         held_term = 0
                     else:
                         await self._process_batch(name, f"{name}-{turn}")
             colour = self.fleet.chance.choice(("red", "blue"))
             decision = f"colour-{turn}"
-            await self.fleet.call(
-                "system.quorum.vote", decision=decision, electorate=NAMES, instanceId=name, value=colour
-            )
+            await self.fleet.system.quorum_vote(decision=decision, electorate=NAMES, instance_id=name, value=colour)
             await asyncio.sleep(TURN_S)
 
     async def listen(self) -> None:
         """Do nothing but send heartbeats until `is_over`."""
-        await self.fleet.call("system.register", instanceId=LISTENER, roles=[], types=["none"])
+        await self.fleet.system.register(instance_id=LISTENER, roles=[], types=["none"])
         while not self.is_over:
             sent_s = time()
-            await self.fleet.call("system.heartbeat", instanceId=LISTENER)
+            await self.fleet.system.heartbeat(LISTENER)
             self.heartbeats.append((sent_s, time()))
             await asyncio.sleep(HEARTBEAT_S)
 
@@ -111,16 +107,14 @@ class Contenders:
     async def _process_batch(self, name: str, batch: str) -> None:
         """Let the servers write an event for each item, and wait until they have."""
         items = [{"type": ITEM_EVENT, "subject": f"{batch}/{number}"} for number in range(BATCH_ITEMS)]
-        call = partial(self.fleet.call, "system.batch.process", batchId=batch, instanceId=name, timeoutMs=LEASE_MS)
-        while not (await call(items=items, method="event.emit"))["processed"]:
+        process = partial(self.fleet.system.batch_process, batch, instance_id=name, timeout_ms=LEASE_MS)
+        while not (await process(items=items, method="event.emit")).processed:
             pass
 
     async def _add_one(self, change: str) -> None:
         """Increment the shared counter with compare-and-swap. `change` is the idempotency key."""
-        counter = await self.fleet.call("state.get", key=COUNTER)
-        value = counter.get("data", 0) + 1
-        version = counter["version"]
-        reply = await self.fleet.call(
-            "state.sync", idempotency_key=change, key=COUNTER, data=value, expectedVersion=version
-        )
-        self.written.append((reply["version"], value))
+        counter = await self.fleet.state.get(COUNTER)
+        value = (counter.data or 0) + 1
+        version = counter.version
+        reply = await self.fleet.state.sync(idempotency_key=change, key=COUNTER, data=value, expected_version=version)
+        self.written.append((reply.version, value))

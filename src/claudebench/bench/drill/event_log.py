@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
     from claudebench.bench.drill.fleet import InjectedFault
+    from claudebench.client.generated.types import Event
 
 
 class LoggedEvent(NamedTuple):
@@ -25,9 +26,9 @@ class LoggedEvent(NamedTuple):
     actor: str = ""
 
     @classmethod
-    def from_json(cls, event: dict[str, Any]) -> LoggedEvent:
-        time_s = unix_ms(event["time"]) / 1000
-        return cls(time_s, event["type"], event["subject"], event["payload"], event.get("actor", ""))
+    def from_event(cls, event: Event) -> LoggedEvent:
+        time_s = unix_ms(event.time) / 1000
+        return cls(time_s, event.type, event.subject, event.payload, event.actor)
 
     @property
     def worker(self) -> str:

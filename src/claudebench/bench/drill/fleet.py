@@ -8,12 +8,13 @@ import secrets
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from time import time
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
 
 from claudebench.bench.drill.plan import EFFECTS
 from claudebench.bench.drill.worker_process import run_worker
 from claudebench.bench.left_behind import end_with_this_process
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.generated.async_commands import AsyncCommands
 from claudebench.core.patterns.label import Pattern
 from claudebench.errors import LimitReached, TimedOut, Unavailable
 from claudebench.testing import faults
@@ -118,10 +119,11 @@ class InjectedFault:
 
 
 @dataclass
-class DrillFleet:
+class DrillFleet(AsyncCommands):
     """All processes of a drill, whose files are in `folder`. `chance` decides which ones fail.
 
     `create_worker` receives a server's URL, a worker's name and `folder`, and returns the worker's process.
+    The typed commands, such as `task.create`, run on any server that replies.
     """
 
     plan: Plan
@@ -163,9 +165,9 @@ class DrillFleet:
                 group.create_task(self._start_server(server))
         operator = self.servers[0].process
         async with operator.client(token=operator.operator_token, timeout_s=PATIENCE_S) as connected:
-            await connected.call("pattern.switch", component="events", to=Pattern.CENTRALIZED)  # it needs a leader
+            await connected.commands.pattern.switch(component="events", to="centralized")  # it needs a leader
             if self.plan.scheduler != Pattern.DISTRIBUTED:  # the default
-                await connected.call("pattern.switch", component="scheduler", to=self.plan.scheduler)
+                await connected.commands.pattern.switch(component="scheduler", to=cast("Any", self.plan.scheduler))
         for number in range(1, self.plan.workers + 1):
             server = self.servers[number % len(self.servers)]
             link = await self._stack.enter_async_context(faults.Link(server.process.port))
@@ -185,7 +187,7 @@ class DrillFleet:
         self._clients.append(client)
 
     async def _all_workers_registered(self) -> bool:
-        instances = (await self.call("instance.list"))["instances"]
+        instances = (await self.instance.list()).instances
         return len(instances) >= self.plan.workers
 
     async def _create_server(self, name: str) -> DrillProcess[Server]:
@@ -273,7 +275,7 @@ class DrillFleet:
             return []
         if not is_leader:
             return [*self.servers]
-        leader = (await self.call("fleet.get_leader")).get("leader")
+        leader = (await self.fleet.get_leader()).leader
         return [server for server in self.servers if server.process.ready_info["server"] == leader]
 
     async def stop_workers(self) -> None:

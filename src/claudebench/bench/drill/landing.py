@@ -156,8 +156,8 @@ class LandingDrill(Drill):
         began_s = time()
         for number in range(self.plan.tasks):
             after = self.acknowledged[-1:] if number % GROUP == DEPENDENT else []
-            task = await fleet.call("task.create", text=f"task {number}", dependsOn=after, maxAttempts=100)
-            self.acknowledged.append(task["id"])
+            task = await fleet.task.create(f"task {number}", depends_on=after, max_attempts=100)
+            self.acknowledged.append(task.id)
         async with asyncio.TaskGroup() as group:
             injection = group.create_task(self._inject_all(fleet, group))
             await self._wait_for_completion(fleet)
@@ -185,7 +185,7 @@ class LandingDrill(Drill):
         """Inject each fault once enough tasks are completed. Progress replaces the clock here; see `Plan`."""
         assert self._project
         for number, fault in enumerate(sorted(self.plan.faults, key=lambda fault: fault.at_s)):
-            while (await fleet.call("task.count"))["completed"] < fault.at_s * LANDED_PER_S:  # noqa: ASYNC110
+            while (await fleet.task.count()).completed < fault.at_s * LANDED_PER_S:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
             if number % FAULTS_PER_MOVE == 0:
                 self._project.shell(MOVE_TARGET)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench.bench.drill.contenders import AGENTS, NAMES, Contenders
 from claudebench.bench.drill.event_log import DrillLog, LoggedEvent
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from claudebench.bench.drill.plan import Fault, Plan
 
 POLL_S = 0.25
+EVENTS_PER_PAGE = 1_000
 FLEET_ERRORS = (TimeoutError, AssertionError, RuntimeError, ClaudeBenchError)
 SCHEDULE = "drill"
 
@@ -132,9 +133,7 @@ class Drill:
 
     async def _run(self, fleet: DrillFleet) -> DrillResult:
         """Run the workload and the faults on a started fleet, then check the invariants and measure the recoveries."""
-        await fleet.call(
-            "schedule.create", name=SCHEDULE, every="10s", task={"text": SCHEDULED_TEXT, "type": TASK_TYPE}
-        )
+        await fleet.schedule.create(SCHEDULE, every="10s", text=SCHEDULED_TEXT, type=TASK_TYPE)
         self.progress.report(f"The workers do {self.plan.tasks} tasks, while this happens:")
         began_s = time()
         contenders = Contenders(fleet)
@@ -170,7 +169,7 @@ class Drill:
             contenders.is_over = True
             await asyncio.gather(*contests)
             with suppress(NotFound):  # the store has lost data, which the invariants report
-                await fleet.call("schedule.delete", name=SCHEDULE)
+                await fleet.schedule.delete(SCHEDULE)
             await completion
 
     async def _create_tasks(self, fleet: DrillFleet) -> None:
@@ -178,10 +177,8 @@ class Drill:
         began_s = time()
         for number in range(self.plan.tasks):
             await asyncio.sleep(began_s + number / self.plan.tasks_per_s - time())
-            task = await fleet.call(
-                "task.create", idempotency_key=f"drill-{number}", text=f"task {number}", type=TASK_TYPE
-            )
-            self.acknowledged.append(task["id"])
+            task = await fleet.task.create(f"task {number}", type=TASK_TYPE, idempotency_key=f"drill-{number}")
+            self.acknowledged.append(task.id)
         self.progress.report("All tasks are created. Waiting for the last ones, and until all processes run again.")
 
     async def _inject(self, fleet: DrillFleet, fault: Fault) -> None:
@@ -201,12 +198,12 @@ class Drill:
         completed = 0
         since_s = monotonic()
         while monotonic() - since_s < PATIENCE_S:
-            counts = await fleet.call("task.count")
+            counts = await fleet.task.count()
             is_created = len(self.acknowledged) == self.plan.tasks
-            if is_created and not counts["pending"] and not counts["inProgress"]:
+            if is_created and not counts.pending and not counts.in_progress:
                 return
-            if counts["completed"] != completed or not is_created:
-                completed = counts["completed"]
+            if counts.completed != completed or not is_created:
+                completed = counts.completed
                 since_s = monotonic()
                 self.progress.completed(completed)
             await asyncio.sleep(POLL_S)
@@ -217,9 +214,7 @@ def _first_cause(error: BaseException) -> BaseException:
 
 
 async def read_events(fleet: DrillFleet) -> list[LoggedEvent]:
-    events: list[LoggedEvent] = []
-    page: dict[str, Any] = {"hasMore": True, "nextAfter": ""}
-    while page["hasMore"]:
-        page = await fleet.call("event.list", after=page["nextAfter"], limit=1000)
-        events += map(LoggedEvent.from_json, page["events"])
-    return events
+    pages = [await fleet.event.list(limit=EVENTS_PER_PAGE)]
+    while pages[-1].has_more:
+        pages.append(await fleet.event.list(after=pages[-1].next_after, limit=EVENTS_PER_PAGE))
+    return [LoggedEvent.from_event(event) for page in pages for event in page.events]

@@ -21,7 +21,7 @@ async def pay(request: Payment, context: Context) -> str:
     """Record a payment unless the service is down. The command has the ordinary circuit breaker."""
     if request.is_service_down:
         raise Unavailable("the payment service does not reply")
-    await context.call("event.emit", type=PAID, subject="payment")
+    await context.commands.event.emit(PAID, subject="payment")
     return "paid"
 
 

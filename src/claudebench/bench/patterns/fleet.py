@@ -73,13 +73,13 @@ class PatternFleet:
         """Set the rate limit of `event.emit`, and switch all components to the pattern."""
         server = self.servers[0]
         async with server.client(token=server.operator_token) as operator:
-            await operator.call("limit.set", command="event.emit", rate=f"{LIMIT_PER_S}/s", burst=LIMIT_BURST)
-            for view in (await operator.call("pattern.get"))["components"]:
-                if view["strategy"] == self.pattern:
+            await operator.commands.limit.set(command="event.emit", rate=f"{LIMIT_PER_S}/s", burst=LIMIT_BURST)
+            for view in (await operator.commands.pattern.get()).components:
+                if view.strategy == self.pattern:
                     continue
-                outcome = await operator.call("pattern.switch", component=view["component"], to=self.pattern)
-                if outcome["outcome"] != "completed":
-                    raise BenchFailed(f"{view['component']} could not be switched: {outcome['reason']}")
+                outcome = await operator.commands.pattern.switch(component=view.component, to=self.pattern.value)
+                if outcome.outcome != "completed":
+                    raise BenchFailed(f"{view.component} could not be switched: {outcome.reason}")
 
     async def wait_until_switched(self) -> None:
         """Wait until every server runs the strategies. The scheduler starts with the first worker."""
@@ -87,10 +87,10 @@ class PatternFleet:
 
             async def are_running() -> bool:
                 """Return whether every component's strategy is running on all servers."""
-                for view in (await client.call("pattern.get"))["components"]:
-                    if view["component"] == "scheduler" and view["strategy"] == "distributed":
+                for view in (await client.commands.pattern.get()).components:
+                    if view.component == "scheduler" and view.strategy == "distributed":
                         continue  # this strategy runs nothing on the servers
-                    states = [member["state"] for member in view["members"]]
+                    states = [member.state for member in view.members]
                     if states != ["running"] * len(self.servers):
                         return False
                 return True
@@ -123,7 +123,7 @@ class PatternFleet:
     async def kill_leader(self) -> None:
         """Kill the server that leads the workspace, or any if none does."""
         async with self.servers[0].client() as client:
-            leader = (await client.call("fleet.get_leader")).get("leader")
+            leader = (await client.commands.fleet.get_leader()).leader
         server = next((server for server in self.servers if server.ready_info["server"] == leader), self.servers[-1])
         self.servers.remove(server)
         await server.kill()
@@ -131,8 +131,8 @@ class PatternFleet:
     async def count_unfinished(self) -> int:
         """Return the number of tasks that are not completed."""
         async with self.servers[0].client() as client:
-            counts = await client.call("task.count")
-        return int(counts["pending"] + counts["inProgress"] + counts["failed"])
+            counts = await client.commands.task.count()
+        return counts.pending + counts.in_progress + counts.failed
 
     async def read_usage(self, **clients: int) -> Usage:
         """Return the resource usage by role. `clients` gives the process ids of roles besides servers and store."""

@@ -15,6 +15,7 @@ import msgspec
 from claudebench.base.timeouts import Timeouts
 from claudebench.bench.demo import STEP_WITHIN_S
 from claudebench.client.client import Client
+from claudebench.client.generated.commands import BlockingCommands
 from claudebench.core.store.engine import find_engine
 from claudebench.testing.store import free_port
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from subprocess import Popen
 
     from claudebench.bench.tour.terminal import TourTerminal
+    from claudebench.client.generated.types import Event
 
 WORKSPACE = "default"
 PROGRAMS = ("shop.py", "load.py")
@@ -48,8 +50,11 @@ class TourServer(NamedTuple):
     url: str
     process: Popen[bytes]
 
+    def connect(self) -> Client:
+        return Client(self.url, workspace="", token="", timeout_s=STEP_WITHIN_S)
 
-class TourFleet:
+
+class TourFleet(BlockingCommands):
     """The tour's processes, and the queries with which it checks them. Queries are not shown."""
 
     def __init__(self, terminal: TourTerminal) -> None:
@@ -74,25 +79,21 @@ class TourFleet:
         terminal.export("CLAUDEBENCH_URL", self.servers[0].url)
         terminal.export("SERVER_2", self.servers[1].url)
 
-    def call(self, method: str, server: TourServer | None = None, /, **params: Any) -> Any:
-        """Run a command on a server, by default the first one, and return its result."""
-        url = (server or self.servers[0]).url
-        with Client(url, workspace="", token="", timeout_s=STEP_WITHIN_S) as client:
+    def call(self, method: str, /, **params: Any) -> Any:
+        """Run a command on the first server, and return its result."""
+        with self.servers[0].connect() as client:
             return client.call(method, **params)
 
-    def list_tasks(self, **filters: str) -> list[dict[str, Any]]:
-        return list(self.call("task.list", **filters)["tasks"])
-
-    def list_events(self, event_type: str) -> list[dict[str, Any]]:
+    def list_events(self, event_type: str) -> list[Event]:
         """Return all events of a type, oldest first."""
-        events: list[dict[str, Any]] = []
+        events: list[Event] = []
         after = ""
         while True:
-            page = self.call("event.list", types=[event_type], limit=EVENTS_PER_PAGE, after=after)
-            events += page["events"]
-            if not page["hasMore"]:  # a page can be empty although more events follow
+            page = self.event.list(types=[event_type], limit=EVENTS_PER_PAGE, after=after)
+            events += page.events
+            if not page.has_more:  # a page can be empty although more events follow
                 return events
-            after = page["nextAfter"]
+            after = page.next_after
 
     def read_done(self) -> list[str]:
         """Return the task's id for each time that the workers' program has run to its end."""
@@ -101,8 +102,8 @@ class TourFleet:
 
     def wait_until_idle(self) -> None:
         def is_idle() -> bool:
-            counts = self.call("task.count")
-            return not (counts["pending"] or counts["inProgress"])
+            counts = self.task.count()
+            return not (counts.pending or counts.in_progress)
 
         self.terminal.wait_for("the workers to finish all tasks", is_idle)
 

@@ -15,8 +15,8 @@ if __name__ == "__main__":
     order_numbers = count(1)  # the server refuses a stream of equal tasks as an agent in a loop
     with Client() as client:
         while not Path("stop").exists():
-            if client.call("task.count")["pending"] < WAITING_TASKS:
-                task = client.call("task.create", text=f"Pack order {next(order_numbers)}")
-                print(task["id"], flush=True)  # noqa: T201
+            if client.task.count().pending < WAITING_TASKS:
+                task = client.task.create(f"Pack order {next(order_numbers)}")
+                print(task.id, flush=True)  # noqa: T201
             else:
                 sleep(PAUSE_S)

@@ -13,7 +13,7 @@ class ShopRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 @on("x.order.placed", group="shipping")
 async def ship(event: Event, context: Context) -> None:
-    await context.call("task.create", text=f"Ship {event.subject}")
+    await context.commands.task.create(f"Ship {event.subject}")
 
 
 @handler("shop.quote", policy=Policy(rate=RateLimit(2, per_s=3600, key="command")))

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+import msgspec
 
 from claudebench.bench.demo import DemoFailed
+from claudebench.client.generated.types import HookDecision, LeaderResult
 from claudebench.errors import ClaudeBenchError, RateLimited, Unavailable
 
 if TYPE_CHECKING:
@@ -26,15 +29,15 @@ def spread_tasks(fleet: TourFleet) -> str:
     for option in WORKER_OPTIONS:
         line = f"claudebench worker --concurrency {TASKS_PER_WORKER}{option} -- sh job.sh {{id}}"
         fleet.workers.append(terminal.start(line))
-    terminal.wait_for("three workers", lambda: len(fleet.call("instance.list")["instances"]) == len(fleet.workers))
+    terminal.wait_for("three workers", lambda: len(fleet.instance.list().instances) == len(fleet.workers))
     terminal.run("touch hold")  # the workers keep their tasks until the next step has killed one of them
     terminal.run("claudebench task import orders.md")
     task_count = len(ORDERS.splitlines())
-    terminal.wait_for("all tasks to start", lambda: len(fleet.list_tasks(status="in_progress")) == task_count)
+    terminal.wait_for("all tasks to start", lambda: len(fleet.task.list(status="in_progress").tasks) == task_count)
     terminal.run("claudebench task list --order asc")
-    loads = Counter(task.get("assignedTo") for task in fleet.list_tasks())
+    loads = Counter(task.assigned_to for task in fleet.task.list().tasks)
     _require(list(loads.values()) == [TASKS_PER_WORKER] * len(fleet.workers), f"the load is uneven: {dict(loads)}")
-    assigned = {event["subject"] for event in fleet.list_events("task.assigned")}
+    assigned = {event.subject for event in fleet.list_events("task.assigned")}
     _require(len(assigned) == task_count, "the leader has not assigned all tasks")
     return "The leader has assigned two tasks to each of the three workers."
 
@@ -46,22 +49,22 @@ def kill_worker(fleet: TourFleet) -> str:
 
     def find_lost_tasks() -> list[str]:
         releases = fleet.list_events("task.released")
-        return [event["subject"] for event in releases if event["payload"]["reason"] == "owner died"]
+        return [event.subject for event in releases if event.payload["reason"] == "owner died"]
 
     task_id, *_ = terminal.wait_for("the release of the worker's tasks", find_lost_tasks)
     terminal.run("rm hold")
     fleet.wait_until_idle()
     terminal.run(f"claudebench event list --subject {task_id} | cut -f 2,3,5")
-    _require_done_once(fleet, [task["id"] for task in fleet.list_tasks()])
+    _require_done_once(fleet, [task.id for task in fleet.task.list().tasks])
     return f"Another worker has taken over {task_id}. Each of the six tasks was done once."
 
 
 def deny_tool_call(fleet: TourFleet) -> str:
     line = "claudebench command call hook.pre_tool tool=Bash params.command='ls && rm -r -f ~'"
-    reply = json.loads(fleet.terminal.run(line))
-    _require(reply["decision"] == "deny", "the guard has not denied the command")
-    harmless = fleet.call("hook.pre_tool", tool="Bash", params={"command": "ls"})
-    _require(harmless["decision"] == "allow", "the guard has not allowed `ls`")
+    reply = msgspec.json.decode(fleet.terminal.run(line), type=HookDecision)
+    _require(reply.decision == "deny", "the guard has not denied the command")
+    harmless = fleet.hook.pre_tool(tool="Bash", params={"command": "ls"})
+    _require(harmless.decision == "allow", "the guard has not allowed `ls`")
     return "The call is denied before it runs. `ls` alone is allowed."
 
 
@@ -70,7 +73,7 @@ def write_todos(fleet: TourFleet) -> str:
     terminal.run("claudebench command call system.register instanceId=planner roles='[]' --json")
     _write_todo_list(fleet, {"Count the stock": "in_progress", "Order more tea": "pending"})
     _write_todo_list(fleet, {"Count the stock": "completed", "Order more tea": "in_progress"})
-    fleet.call("instance.unregister", instanceId="planner")  # or the scheduler would offer it the next steps' tasks
+    fleet.instance.unregister("planner")  # or the scheduler would offer it the next steps' tasks
     return "Each todo has become a task of its agent, and the task follows the todo's status."
 
 
@@ -78,7 +81,7 @@ def deliver_event(fleet: TourFleet) -> str:
     terminal = fleet.terminal
     terminal.run("grep -A 2 @on shop.py")
     terminal.run("claudebench event emit x.order.placed --subject order-7")
-    terminal.wait_for("the subscriber's task", lambda: fleet.list_tasks(text="Ship order-7", status="completed"))
+    terminal.wait_for("the subscriber's task", lambda: fleet.task.list(text="Ship order-7", status="completed").tasks)
     terminal.run("claudebench task list --text Ship")
     return "The subscriber has received the event and created a task, which a worker has done."
 
@@ -101,8 +104,9 @@ def share_circuit_breaker(fleet: TourFleet) -> str:
     terminal.run("claudebench command call shop.pay", exit_code=1)
 
     def is_open() -> bool:
-        circuits = fleet.call("circuit.list", fleet.servers[1])["circuits"]
-        return any(circuit["circuit"] == "shop.pay" and circuit["state"] == "open" for circuit in circuits)
+        with fleet.servers[1].connect() as client:
+            circuits = client.circuit.list().circuits
+        return any(circuit.circuit == "shop.pay" and circuit.state == "open" for circuit in circuits)
 
     terminal.wait_for("the circuit to open on server 2", is_open)
     terminal.run("claudebench command call shop.pay --url $SERVER_2", exit_code=1)
@@ -116,7 +120,7 @@ def vote(fleet: TourFleet) -> str:
     terminal.run("claudebench coordinate vote cast release no --instance-id bob --url $SERVER_2")
     _require(not fleet.list_events("vote.decided"), "the vote was decided without a majority")
     terminal.run("claudebench coordinate vote cast release yes --instance-id eve")
-    decisions = [event["payload"]["value"] for event in fleet.list_events("vote.decided")]
+    decisions = [event.payload["value"] for event in fleet.list_events("vote.decided")]
     _require(decisions == ["yes"], f"the decisions are {decisions} instead of one yes")
     return "Votes on two servers have led to one decision, by two of the three voters."
 
@@ -143,23 +147,23 @@ def switch_under_load(fleet: TourFleet) -> str:
 def kill_leader(fleet: TourFleet) -> str:
     terminal = fleet.terminal
 
-    def find_lease(term_min: int) -> dict[str, Any] | None:
-        lease: dict[str, Any] = fleet.call("fleet.get_leader")
-        return lease if lease.get("leader") and lease["term"] >= term_min else None
+    def find_lease(term_min: int) -> LeaderResult | None:
+        lease = fleet.fleet.get_leader()
+        return lease if lease.leader and lease.term >= term_min else None
 
     old_lease = terminal.wait_for("a leader", lambda: find_lease(term_min=1))
     terminal.run("claudebench fleet show")
     terminal.run("claudebench command call fleet.get_leader --json")
-    (leader,) = (server for server in fleet.servers if server.name == old_lease["leader"])
+    (leader,) = (server for server in fleet.servers if server.name == old_lease.leader)
     fleet.servers.remove(leader)
     (survivor,) = fleet.servers
     terminal.kill(leader.process)
     terminal.export("CLAUDEBENCH_URL", survivor.url)
-    terminal.wait_for("the other server to lead", lambda: fleet.call("fleet.get_leader").get("leader") == survivor.name)
-    terminal.wait_for("a higher term", lambda: find_lease(term_min=old_lease["term"] + 1))
+    terminal.wait_for("the other server to lead", lambda: fleet.fleet.get_leader().leader == survivor.name)
+    terminal.wait_for("a higher term", lambda: find_lease(term_min=old_lease.term + 1))
     terminal.run("claudebench command call fleet.get_leader --json")
     terminal.run("claudebench task create 'Close the shop'")
-    terminal.wait_for("the last task", lambda: fleet.list_tasks(text="Close the shop", status="completed"))
+    terminal.wait_for("the last task", lambda: fleet.task.list(text="Close the shop", status="completed").tasks)
     return "The other server leads with a higher term, and its worker has done a new task."
 
 
@@ -168,10 +172,10 @@ def _write_todo_list(fleet: TourFleet, statuses: dict[str, str]) -> None:
     todos = ",\n".join(f"    {json.dumps({'content': text, 'status': status})}" for text, status in statuses.items())
     fleet.terminal.run(f"claudebench command call hook.todo_write --json instanceId=planner todos='[\n{todos}]'")
     fleet.terminal.run("claudebench task list --assigned-to planner --order asc")
-    tasks = fleet.list_tasks(assignedTo="planner")
-    found = sorted((task["text"], task["status"]) for task in tasks)
+    tasks = fleet.task.list(assigned_to="planner").tasks
+    found = sorted((task.text, task.status) for task in tasks)
     _require(found == sorted(statuses.items()), f"the tasks do not match the todos: {found}")
-    _require(all("todoId" in task["metadata"] for task in tasks), "a task does not name its todo")
+    _require(all("todoId" in task.metadata for task in tasks), "a task does not name its todo")
 
 
 def _wait_for_more_tasks(fleet: TourFleet) -> None:
@@ -181,7 +185,7 @@ def _wait_for_more_tasks(fleet: TourFleet) -> None:
 
 def _require_done_once(fleet: TourFleet, task_ids: list[str]) -> None:
     """Check that each task was completed once in the log, and that its program has run once."""
-    completions = Counter(event["subject"] for event in fleet.list_events("task.completed"))
+    completions = Counter(event.subject for event in fleet.list_events("task.completed"))
     runs = Counter(fleet.read_done())
     for task_id in task_ids:
         _require(completions[task_id] == 1, f"{task_id} was completed {completions[task_id]} times")
@@ -191,7 +195,8 @@ def _require_done_once(fleet: TourFleet, task_ids: list[str]) -> None:
 def _require_refusal(fleet: TourFleet, command: str, expected: type[ClaudeBenchError]) -> None:
     """Check that the command's policy refuses a call on server 2. An error of its handler has no time for a retry."""
     try:
-        fleet.call(command, fleet.servers[1])
+        with fleet.servers[1].connect() as client:
+            client.call(command)
     except expected as error:
         _require("retryAfterMs" in error.data, f"server 2 has run {command}: {error.message}")
     else:

@@ -9,6 +9,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec import convert
 from tests.integration.agent_sessions import agent_process
 from tests.support.colleagues import VENDORS, Answer, Colleague
 from tests.support.git import create_repository
@@ -16,6 +17,7 @@ from tests.support.git import create_repository
 from claudebench.agents.domains.leases.model import NOT_CHECKED
 from claudebench.bench.drill.event_log import DrillLog, LoggedEvent
 from claudebench.bench.drill.invariants import one_file_holder
+from claudebench.client.generated.types import Event
 from claudebench.testing import RawClient, eventually, faults
 from claudebench.testing.server import wait_until_healthy
 
@@ -79,7 +81,7 @@ async def read_events(client: RawClient) -> list[LoggedEvent]:
     page: Any = {"hasMore": True, "nextAfter": ""}
     while page["hasMore"]:
         page = await client.call("event.list", after=page["nextAfter"], limit=1000)
-        events += map(LoggedEvent.from_json, page["events"])
+        events += map(LoggedEvent.from_event, convert(page["events"], list[Event]))
     return events
 
 
