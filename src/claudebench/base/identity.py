@@ -105,7 +105,9 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     def check_right(self, command: str, right: Right) -> None:
         """Raise Unauthorized unless the caller has the right that a command needs."""
         if self.task and command not in TASK_RIGHTS:
-            raise Unauthorized(f"this token is for the task {self.task} only, so it cannot run {command}")
+            raise Unauthorized(
+                f"this token is for the task {self.task} only, so it cannot run {command}", about="token"
+            )
         self.check_role(command, right)
 
     def check_role(self, command: str, right: Right) -> None:
@@ -123,16 +125,24 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
                 reason="session",
             )
         if not self.member:
-            raise Unauthorized(f"{command} needs the operator token, which is in the data directory", reason="right")
+            raise Unauthorized(
+                f"{command} needs the operator token, which is in the data directory",
+                reason="right",
+                about="operator_token",
+            )
         needs = "an operator" if right == "operator" else "a human"
         raise Unauthorized(
-            f"{command} needs the token of {needs}, and this one belongs to {self._describe()}", reason="right"
+            f"{command} needs the token of {needs}, and this one belongs to {self._describe()}",
+            reason="right",
+            about="token",
         )
 
     def check_workspace(self, workspace: str) -> None:
         """Raise Unauthorized if the caller is limited to other workspaces."""
         if not self.may_use(workspace):
-            raise Unauthorized(f"this token is not valid for {workspace}, only for: {', '.join(self.workspaces)}")
+            raise Unauthorized(
+                f"this token is not valid for {workspace}, only for: {', '.join(self.workspaces)}", about="token"
+            )
 
     def own_name(self, instance: str) -> str:
         """Return the full name of an instance of the caller: `alice/w1` for `w1`. The operator can name any instance.

@@ -283,7 +283,9 @@ class RequestRouter:
         identity = self._access_control.authenticate(request, path)
         if path == "/metrics":
             if identity.workspaces:
-                raise Unauthorized("/metrics is about all workspaces; use a token that is not limited to some")
+                raise Unauthorized(
+                    "/metrics is about all workspaces; use a token that is not limited to some", about="token"
+                )
             from claudebench.server.metrics import prometheus  # noqa: PLC0415 - imports psutil on first use
 
             return await prometheus.answer(app, {"http": self.http_connections, "stream": self._streams})

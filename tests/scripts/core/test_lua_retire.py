@@ -180,7 +180,7 @@ async def test_expired_tasks_differ_from_unknown_ones(ledger: Ledger) -> None:
         assert (caught.value.data["reason"], caught.value.data.get("status")) == ("gone", status)
     with pytest.raises(NotFound) as caught:
         await ledger.get(3)
-    assert caught.value.data == {"reason": "unknown"}
+    assert caught.value.data == {"reason": "unknown", "about": "task"}
 
 
 async def test_a_step_in_an_empty_workspace_writes_nothing(ledger: Ledger) -> None:

@@ -10,7 +10,9 @@ from claudebench.errors import Internal, Unavailable
 
 def test_an_unreachable_store_has_a_next_step() -> None:
     """The error about a store that cannot be reached names the setting with its address."""
-    error = Unavailable("cannot connect to the store at 127.0.0.1:1/0: Connection refused", reason="store")
+    error = Unavailable(
+        "cannot connect to the store at 127.0.0.1:1/0: Connection refused", reason="store", about="store_address"
+    )
     assert "redis_url" in format_error(error)
 
 

@@ -36,8 +36,10 @@ UNREACHABLE = 3
 NOT_FOUND = 4
 CONFLICT = 5
 EXIT_CODES = {InvalidParams: USAGE, NotFound: NOT_FOUND, UnknownCommand: NOT_FOUND, Conflict: CONFLICT, Stale: CONFLICT}
-TOKEN_HINT = "pass a token with --token-file or CLAUDEBENCH_TOKEN; the operator token is DATA_DIR/token"  # noqa: S105
-OPERATOR_HINT = "pass it with --token-file DATA_DIR/token"
+TOKEN_HINTS = {
+    "token": "pass a token with --token-file or CLAUDEBENCH_TOKEN; the operator token is DATA_DIR/token",
+    "operator_token": "pass it with --token-file DATA_DIR/token",
+}
 # The MCP tools that server messages mention, and the equivalent commands.
 TOOL_COMMANDS = {
     "next_task": "task next", "finish_task": "task finish", "comment_task": "task comment", "list_tasks": "task list",
@@ -68,20 +70,18 @@ OTHER_NAMES = {
 }  # fmt: skip
 """Names that new users guess, and the command to suggest. They are not aliases, so the guard need not know them."""
 REGISTER_HINT = "for example: claudebench command call system.register instanceId={} 'roles=[]'"
-HINTS = (
-    (RateLimited, "too many calls", "the limits are in: claudebench server limit list"),
-    (Unavailable, "circuit", "see: claudebench server circuit list"),
-    (NotFound, "there is no workspace", "to see the name of one, run in its repository: claudebench config workspace"),
-    (NotFound, "there is no schedule", "list schedules with: claudebench schedule list"),
-    (NotFound, "there is no such batch", "a batch is deleted a day after its end"),
-    (NotFound, "there is no circuit", "a circuit has the name of its command; see: claudebench command list"),
-    (NotFound, "there is no command", "list commands with: claudebench command list"),
-    (NotFound, "would read the message", "list agents with: claudebench agent list"),
-    (NotFound, "task", "each repository has its own tasks; list them with: claudebench task list"),
-    (NotFound, "webhook", "list webhooks with: claudebench event webhook list"),
-    (Unavailable, "cannot connect to the store", "start it, or correct redis_url (see: claudebench config show)"),
-)
-"""Error type, text in its message, hint."""
+HINTS = {
+    "workspace": "to see the name of one, run in its repository: claudebench config workspace",
+    "schedule": "list schedules with: claudebench schedule list",
+    "batch": "a batch is deleted a day after its end",
+    "circuit": "a circuit has the name of its command; see: claudebench command list",
+    "command": "list commands with: claudebench command list",
+    "agent": "list agents with: claudebench agent list",
+    "task": "each repository has its own tasks; list them with: claudebench task list",
+    "webhook": "list webhooks with: claudebench event webhook list",
+    "store_address": "start it, or correct redis_url (see: claudebench config show)",
+}
+"""The hint for each value of an error's `about`, which names the thing that is missing."""
 
 
 def exit_code(error: ClaudeBenchError) -> int:
@@ -153,7 +153,7 @@ def _error_parts(error: ClaudeBenchError) -> Iterator[str]:
         yield replace_tool_names(error.message)
     if nearest := error.data.get("nearest"):
         yield f"did you mean {nearest}?"
-    if hint := _hint_by_type(error, error.data) or _hint_by_message(error):
+    if hint := _find_hint(error, error.data):
         yield hint
     if error.trace_id and isinstance(error, Internal | TimedOut):
         yield f"see what happened: claudebench server trace {error.trace_id[:12]}"
@@ -172,32 +172,29 @@ def replace_tool_names(text: str) -> str:
     return _TOOL.sub(as_command, text)
 
 
-def _hint_by_type(error: ClaudeBenchError, data: dict[str, Any]) -> str:
+def _find_hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:
     """Return advice that follows from an error's type and data, or ''."""
-    hint = ""
+    about = str(data.get("about"))
+    hint = HINTS.get(about, "")
     match error:
         case NotFound() if "instanceId" in data:
             hint = REGISTER_HINT.format(data["instanceId"])
         case UnknownCommand():
-            hint = "list commands with: claudebench command list"
+            hint = HINTS["command"]
         case Stale() if "current" in data and "holder" not in data:  # the term of a lock is of no use here
-            hint = f"the current {'version' if 'version' in error.message else 'epoch'} is {data['current']}"
+            hint = f"the current {'version' if about == 'state' else 'epoch'} is {data['current']}"
         case Conflict() if "status" in data or "assignedTo" in data:
             hint = "show the task with: claudebench task get ID"
-        case Unauthorized() if find_membership() or "claudebench join" in error.message:
-            pass  # a member has no other token
-        case Unauthorized() if "token" in error.message:  # otherwise, the option would not help
-            hint = OPERATOR_HINT if "operator token" in error.message else TOKEN_HINT
-        case _ if "retryAfterMs" in data and "retry after" not in error.message:
+        case Unauthorized() if not find_membership():  # a member has no other token
+            hint = TOKEN_HINTS.get(about, "")
+        # The messages of the next two errors state when to retry.
+        case RateLimited() if data.get("reason") == "rate":
+            hint = "the limits are in: claudebench server limit list"
+        case Unavailable() if data.get("reason") == "circuit":
+            hint = "see: claudebench server circuit list"
+        case _ if "retryAfterMs" in data:
             hint = f"try again in {format_wait(data['retryAfterMs'] / 1000)}"
     return hint
-
-
-def _hint_by_message(error: ClaudeBenchError) -> str:
-    """Return the first hint in `HINTS` that matches an error's type and message, or ''."""
-    if "list_tasks" in error.message:  # the message already suggests listing the tasks
-        return ""
-    return next((hint for type_, text, hint in HINTS if isinstance(error, type_) and text in error.message), "")
 
 
 def format_issue(issue: dict[str, str]) -> str:

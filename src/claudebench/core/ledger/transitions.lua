@@ -71,7 +71,8 @@ local function refuse_reopen(t, is_person)
   if refuse_retry(t) then return refuse_retry(t) end
   if not t.dead or is_person then return refuse_kind(t.sig) end
   local token = calling_member() == '' and 'the operator token' or "the member's own token, not their agents' token"
-  return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person')
+  local about = calling_member() == '' and 'operator_token' or 'token'
+  return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person', 'about', about)
 end
 
 -- Starts a finished task afresh, and returns the event's position. Call refuse_reopen first.

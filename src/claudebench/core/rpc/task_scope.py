@@ -42,14 +42,16 @@ async def require_attempt(runner: CommandRunner, who: Identity) -> AttemptState:
     """Return the state of a task token's attempt, or raise Unauthorized if it has ended."""
     state = await read_attempt(runner, who)
     if state == "ended":
-        raise Unauthorized(f"this token was for an attempt of {who.task} that has ended")
+        raise Unauthorized(f"this token was for an attempt of {who.task} that has ended", about="token")
     return state
 
 
 def check_command(command: str, caller: Caller) -> None:
     """Raise Unauthorized unless a task token may run a command over the caller's transport."""
     if command not in SESSION_TRANSPORTS.get(caller.transport, TASK_COMMANDS):
-        raise Unauthorized(f"this token is for the task {caller.identity.task} only, so it cannot run {command}")
+        raise Unauthorized(
+            f"this token is for the task {caller.identity.task} only, so it cannot run {command}", about="token"
+        )
 
 
 def confine_caller(caller: Caller) -> Caller:
@@ -71,7 +73,7 @@ def confine_request(request: Any, caller: Caller) -> Any:
     """
     who = caller.identity
     if any(getattr(request, field, None) not in (None, who.task) for field in ("id", "task_id", "worker_task")):
-        raise Unauthorized(f"this token is for the task {who.task} only")
+        raise Unauthorized(f"this token is for the task {who.task} only", about="token")
     for field, name in BETWEEN_AGENTS.items():
         if getattr(request, field, None):
             raise Unauthorized(f"you cannot write to other agents; leave out `{name}` to comment on {who.task}")

@@ -221,7 +221,9 @@ class Connection:
         if self._protocol is None:
             await self.close()
             raise Unavailable(
-                f"cannot connect to the store at {self.address}: {self._last_error or 'no reply'}", reason="store"
+                f"cannot connect to the store at {self.address}: {self._last_error or 'no reply'}",
+                reason="store",
+                about="store_address",
             )
 
     async def close(self) -> None:

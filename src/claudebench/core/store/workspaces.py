@@ -124,7 +124,7 @@ class Workspaces:
         if full_name in names:
             return full_name
         similar = nearest(name, {*names, *map(without_hash, names)})
-        raise NotFound(f"there is no workspace {name!r}{consequence}", nearest=similar)
+        raise NotFound(f"there is no workspace {name!r}{consequence}", nearest=similar, about="workspace")
 
     async def select(self, who: Identity, workspace: str, *, all_workspaces: bool) -> list[str]:
         """Return the workspace of a call, or with `all_workspaces` those that changed last."""

@@ -158,7 +158,7 @@ class AccessControl:
         if not identity:
             identity = self._policy.authenticate(headers, path, user, request.address)
             if request.protocol.may_be_sandboxed and not headers.get(b"authorization"):
-                raise Unauthorized(MAY_BE_SANDBOXED, reason="token")
+                raise Unauthorized(MAY_BE_SANDBOXED, reason="token", about="token")
             # An agent that sends a user's token still has only an agent's rights. A browser session is exempt, because
             # an agent may have opened the browser for the user.
             if identity.role in PERSON_ROLES:
@@ -167,7 +167,7 @@ class AccessControl:
                     identity = replace(identity, role="agent", session=agent_session)
         # A task token, which a worker gives to the program that it runs, opens no page, stream or browser session.
         if identity.task and (request.method != "POST" or path == SESSION_PATH or request.is_upgrade):
-            raise Unauthorized(f"this token is for commands about the task {identity.task} only")
+            raise Unauthorized(f"this token is for commands about the task {identity.task} only", about="token")
         if has_credential:
             # A check is scheduled whenever this dict is not empty, so only the first entry schedules one.
             if not self._connections_to_recheck:

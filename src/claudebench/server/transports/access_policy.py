@@ -187,7 +187,9 @@ class AccessPolicy:
         if reason:
             source = self._describe_token_source(path)
             raise Unauthorized(
-                f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}", reason="token"
+                f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}",
+                reason="token",
+                about="token",
             )
         return owner_agent
 
@@ -233,8 +235,8 @@ class AccessPolicy:
                     # Settings of agents contain it, so a copy on another machine must not open every workspace.
                     workspaces = (self._default_workspace,) if owner_agent.address else ()
                     return msgspec.structs.replace(owner_agent, workspaces=workspaces)
-                raise Unauthorized("the hook token is valid for /hooks and /mcp only; use another token")
-        raise Unauthorized("the token is not valid for this server")
+                raise Unauthorized("the hook token is valid for /hooks and /mcp only; use another token", about="token")
+        raise Unauthorized("the token is not valid for this server", about="token")
 
 
 def _accepts_hook_token(path: str) -> bool:

@@ -92,5 +92,7 @@ def _check_version(version: int, stored: StateDocument | None) -> StateDocument:
     """Return the document if it has this version, or raise Stale."""
     value = stored or NO_VALUE
     if value["version"] != version:
-        raise Stale("the value has changed; read it, then retry with its version", current=value["version"])
+        raise Stale(
+            "the value has changed; read it, then retry with its version", current=value["version"], about="state"
+        )
     return value

@@ -213,7 +213,9 @@ async def replace_value(
     """Write a value that replaces `version` and all its siblings, with the next clock of the site."""
     stored = await state.read(context.workspace, context.given_ms, key)
     if version > stored.version:  # another call could make it valid, with writes that this clock does not include
-        raise Stale("the value does not have this version yet; read it, then retry", current=stored.version)
+        raise Stale(
+            "the value does not have this version yet; read it, then retry", current=stored.version, about="state"
+        )
     clock = join_clocks(stored.values)
     # The time makes it later than former writes of the site, also after a deletion or the restore of a backup.
     clock[site] = max(clock.get(site, 0) + 1, stored.now_ms)

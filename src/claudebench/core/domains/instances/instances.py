@@ -214,7 +214,9 @@ async def register(
     origin = context.origin(request.instance)
     member = context.identity.member
     if member and member_of(origin.actor) != member:  # an operator, whose worker would run the tasks of the owner
-        raise Unauthorized(f"register {origin.actor} with the token of your agents, not with an operator's")
+        raise Unauthorized(
+            f"register {origin.actor} with the token of your agents, not with an operator's", about="token"
+        )
     for name in sorted(set(request.from_members) - {OWNER, EVERYBODY}):
         await members.find(name)  # raises for an unknown member
     workspaces.add(context.workspace)

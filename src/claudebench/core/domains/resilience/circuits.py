@@ -89,7 +89,7 @@ async def _check_circuit(name: str, context: Context, service: ResilienceService
     listed = [circuit.name for circuit in (await circuits.list(context.workspace)).circuits]
     if name not in listed:
         known = [*listed, *(key for key in names if isinstance(key, str))]
-        raise NotFound(f"there is no circuit {name!r}", nearest=nearest(name, known))
+        raise NotFound(f"there is no circuit {name!r}", nearest=nearest(name, known), about="circuit")
     return name
 
 

@@ -129,7 +129,7 @@ async def list_limits(request: model.LimitList, context: Context, service: Resil
 
 def _check_command(name: str, service: ResilienceService) -> str:
     if name not in service.enforcers:
-        raise NotFound(f"there is no command {name!r}", nearest=nearest(name, service.enforcers))
+        raise NotFound(f"there is no command {name!r}", nearest=nearest(name, service.enforcers), about="command")
     return name
 
 

@@ -50,9 +50,9 @@ def get(connection: Connection, workspace: str, n: int) -> Task:
     """Return task number `n` from the record, or raise NotFound."""
     row = connection.execute(select(TASKS).where(TASKS.c.workspace == workspace, TASKS.c.n == n)).mappings().first()
     if not row:
-        raise NotFound("the task does not exist, or is not recorded yet", reason="unknown")
+        raise NotFound("the task does not exist, or is not recorded yet", reason="unknown", about="task")
     if row["deleted"]:
-        raise NotFound("the task was deleted", reason="gone")
+        raise NotFound("the task was deleted", reason="gone", about="task")
     task = _task_from_row(row)
     task.description = row["description"] or UNSET
     task.arguments = Raw(row["arguments"].encode()) if row["arguments"] else UNSET

@@ -369,7 +369,7 @@ def _select_workspaces(context: Context, *, all_workspaces: bool) -> list[str]:
         return [context.workspace]
     if context.caller.transport and not context.is_operator:  # the pages of the dashboard have no transport
         problem = "traces of all workspaces need the operator token; --workspace NAME selects one"
-        raise Unauthorized(problem, reason="right")
+        raise Unauthorized(problem, reason="right", about="operator_token")
     return list(context.identity.workspaces)
 
 

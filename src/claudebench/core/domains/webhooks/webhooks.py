@@ -235,7 +235,7 @@ async def _read_secret(id_: str, context: Context, webhooks: WebhookStore) -> st
 async def _find_webhook(id_: str, context: Context, webhooks: WebhookStore) -> model.StoredWebhook:
     stored = await webhooks.list(context.workspace)
     if id_ not in stored:
-        raise NotFound(f"there is no webhook {id_!r}", nearest=nearest(id_, stored))
+        raise NotFound(f"there is no webhook {id_!r}", nearest=nearest(id_, stored), about="webhook")
     return stored[id_]
 
 

@@ -19,7 +19,8 @@ end
 
 if not is_session and not t then
   return refuse(NOT_FOUND,
-    'no agent ' .. to .. ' is running here, so nobody would read the message; write a comment on a task instead')
+    'no agent ' .. to .. ' is running here, so nobody would read the message; write a comment on a task instead',
+    'about', 'agent')
 end
 local is_instructed = is_session and is_own_word and is_in_person(member_of(to)) and instruct_session(to, by, text)
 if is_session and not is_instructed then

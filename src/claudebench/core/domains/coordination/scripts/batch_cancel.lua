@@ -6,7 +6,7 @@
 -- ARGV  given_ms actor meta id role
 -- Returns the position of the event.
 local state, creator_role, done, member = unpack(redis.call('HMGET', k_batch(id), 'state', 'role', 'done', 'member'))
-if not state then return refuse(NOT_FOUND, 'there is no such batch', 'batchId', id) end
+if not state then return refuse(NOT_FOUND, 'there is no such batch', 'batchId', id, 'about', 'batch') end
 local refusal = refuse_other(member or '', 'the batch')
 if refusal then return refusal end
 if creator_role == 'operator' and role ~= 'operator' then

@@ -59,7 +59,7 @@ local function read_items(first, last)
 end
 
 local state = redis.call('HGET', k_batch(id), 'state')
-if not state then return refuse(NOT_FOUND, 'there is no such batch', 'batchId', id) end
+if not state then return refuse(NOT_FOUND, 'there is no such batch', 'batchId', id, 'about', 'batch') end
 if state ~= 'processing' then return {} end
 
 end_claim(id, claim, cmsgpack.unpack(failures))

@@ -7,7 +7,8 @@
 -- Returns {position}.
 local version = tonumber(redis.call('HGET', k_state(key), 'version') or 0)
 if version ~= tonumber(expected_version) then
-  return refuse(STALE, 'the value has changed; read it, then retry with its version', 'current', version)
+  return refuse(STALE, 'the value has changed; read it, then retry with its version', 'current', version,
+    'about', 'state')
 end
 redis.call('UNLINK', k_state(key))
 redis.call('ZREM', k_statekeys, key)

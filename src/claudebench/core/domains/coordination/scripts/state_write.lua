@@ -11,7 +11,8 @@ local KEYS_MAX = 10000
 local old_version, old_siblings = unpack(redis.call('HMGET', k_state(key), 'version', 'siblings'))
 local version = tonumber(old_version or 0)
 if version ~= tonumber(expected_version) then
-  return refuse(STALE, 'the value has changed; read it, then retry with its version', 'current', version)
+  return refuse(STALE, 'the value has changed; read it, then retry with its version', 'current', version,
+    'about', 'state')
 elseif siblings == '0' and (old_siblings or '0') ~= '0' then
   return refuse(CONFLICT, 'several sites write this key; pass the name of yours as site')
 elseif version == 0 and redis.call('ZCARD', k_statekeys) >= KEYS_MAX then

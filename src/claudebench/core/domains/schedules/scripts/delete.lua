@@ -7,7 +7,7 @@
 -- Returns {position}.
 if refuse_schedule(name) then return refuse_schedule(name) end
 if redis.call('ZREM', k_schedules, name) == 0 then
-  return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name)
+  return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name, 'about', 'schedule')
 end
 redis.call('UNLINK', k_schedule(name), k_schedulehistory(name))
 return {emit('schedule.deleted', name, cjson.encode({name = name}))}

@@ -6,7 +6,7 @@
 -- Returns {now_ms, task, {field, ...}, {JSON, ...}, the retry policy of the task's type}; the fields are defined by
 -- schedule_row, and the newest entry comes first.
 local next_ms = redis.call('ZSCORE', k_schedules, name)
-if not next_ms then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
+if not next_ms then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name, 'about', 'schedule') end
 local task, spec = unpack(redis.call('HMGET', k_schedule(name), 'task', 'spec'))
 local task_type = cjson.decode(task).type
 local member = cjson.decode(spec).member or ''

@@ -8,7 +8,7 @@
 -- event. `read_ms` is the time from which `next_ms` was calculated.
 if refuse_schedule(name) then return refuse_schedule(name) end
 local current = redis.call('ZSCORE', k_schedules, name)
-if not current then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
+if not current then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name, 'about', 'schedule') end
 if redis.call('HGET', k_schedule(name), 'version') ~= version then
   return refuse(CONFLICT, 'the schedule ' .. name .. ' was replaced meanwhile; repeat the call', 'name', name)
 end

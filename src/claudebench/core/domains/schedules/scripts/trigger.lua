@@ -7,7 +7,9 @@
 -- full, and with CONFLICT if the last task has not finished and `overlap` is 'skip'.
 if refuse_schedule(name) then return refuse_schedule(name) end
 local stored_version = redis.call('HGET', k_schedule(name), 'version')
-if not stored_version then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
+if not stored_version then
+  return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name, 'about', 'schedule')
+end
 if stored_version ~= version then
   return refuse(CONFLICT, 'the schedule ' .. name .. ' was replaced meanwhile; repeat the call', 'name', name)
 end

@@ -8,7 +8,7 @@
 -- Returns {position, epoch, now_ms}.
 local t = load_task(n)
 local limits = capabilities(instance)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if refuse_task(t) then return refuse_task(t) end
 if not limits then return refuse(NOT_FOUND, 'there is no such instance', 'instanceId', instance) end
 if limits.offline then return refuse(CONFLICT, 'the instance is offline', 'instanceId', instance) end

@@ -5,7 +5,7 @@
 -- ARGV  given_ms actor meta n reason
 -- Returns {position, n, doc, row, result, error, text, metadata}. `reason` is JSON.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if refuse_task(t) then return refuse_task(t) end
 if t.status == 'cancelled' then return {last_position(), t.n, unpack(stored(n))} end
 if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end

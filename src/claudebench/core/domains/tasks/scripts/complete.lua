@@ -5,7 +5,7 @@
 -- ARGV  given_ms actor meta n instance epoch result
 -- Returns {position, status, finished_ms}.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if is_repeat(t, instance, epoch, 'completed') then return {last_position(), t.status, t.finished_ms} end
 local refusal = refuse_completion(t, epoch) or not_holder(t, instance, epoch, 'completed')
 if refusal then return refusal end

@@ -5,7 +5,7 @@
 -- ARGV  given_ms actor meta n
 -- Returns {position}; fails with CONFLICT if the task is reserved or in progress, or has unmerged work.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if refuse_task(t) then return refuse_task(t) end
 if not finished(t) and not is_free(t) and not t.options.placed_ms then
   local state = t.owner ~= '' and 'held by ' .. t.owner or 'in progress'

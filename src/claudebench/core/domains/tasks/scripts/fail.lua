@@ -5,7 +5,7 @@
 -- ARGV  given_ms actor meta n instance epoch error retryable
 -- Returns {position, status, finished_ms}. A retryable failure of the last attempt makes the task a dead letter.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if is_repeat(t, instance, epoch, 'failed') then return {last_position(), t.status, t.finished_ms} end
 local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end

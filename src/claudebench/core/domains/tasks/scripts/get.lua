@@ -23,14 +23,14 @@ if fields[DOC] then
   return fields
 end
 if tonumber(n) > tonumber(redis.call('HGET', k_meta, 'seq') or 0) then
-  return refuse(NOT_FOUND, 'there is no such task', 'reason', 'unknown')
+  return refuse(NOT_FOUND, 'there is no such task', 'reason', 'unknown', 'about', 'task')
 end
 for _, range in ipairs(cmsgpack.unpack(redis.call('HGET', k_meta, 'skipped') or cmsgpack.pack({}))) do
   if range[1] <= tonumber(n) and tonumber(n) <= range[2] then
     return refuse(NOT_FOUND, 'the task was lost when the store lost changes, or never existed' .. advise_on_loss(),
-      'reason', 'lost')
+      'reason', 'lost', 'about', 'task')
   end
 end
 local completed = redis.call('GETBIT', k_done, n) == 1
 return refuse(NOT_FOUND, 'the task was deleted, or finished long ago; read old tasks with `archived`', 'reason', 'gone',
-  'status', completed and 'completed')
+  'about', 'task', 'status', completed and 'completed')

@@ -6,7 +6,7 @@
 -- Returns {position before the first output, position of the newest event, 1 if more output can follow}. The first
 -- position is '' if the task has no output, or is not in the store any more.
 if tonumber(n) > tonumber(redis.call('HGET', k_meta, 'seq') or 0) then
-  return refuse(NOT_FOUND, 'there is no such task', 'reason', 'unknown')
+  return refuse(NOT_FOUND, 'there is no such task', 'reason', 'unknown', 'about', 'task')
 end
 local output_after, row = unpack(redis.call('HMGET', k_task(n), 'outputAfter', 'row'))
 local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]

@@ -5,7 +5,7 @@
 -- ARGV  given_ms actor meta n instance epoch delay_ms counted
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
 

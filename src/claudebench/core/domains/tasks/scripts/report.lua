@@ -9,7 +9,7 @@
 local OUTPUT_MAX = 1048576
 local LARGE_MAX = 536870912
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
 if t.status ~= 'in_progress' then

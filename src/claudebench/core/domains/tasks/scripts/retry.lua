@@ -5,7 +5,7 @@
 -- `epoch` is the epoch in which the task ended, or ''. If `has_choice` is 1, `choice` replaces the task's agent.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if refuse_task(t) then return refuse_task(t) end
 if has_choice == '1' and t.status == 'pending' then
   return refuse(CONFLICT, 'the task is pending' .. advise_on_pending_task(t, choice))

@@ -8,7 +8,7 @@
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 local parts = cmsgpack.unpack(tasks)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if epoch ~= '' and tonumber(epoch) == t.options.split_epoch then return {last_position(), t.n, unpack(stored(n))} end
 local refusal = not_holder(t, instance, epoch) or refuse_split(t) or refuse_tasks(parts, queue_max)
 if refusal then return refusal end

@@ -6,7 +6,7 @@
 -- `denied` keeps the holder from claiming it again at once.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if refuse_task(t) then return refuse_task(t) end
 if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
 if t.owner == '' then return refuse(CONFLICT, 'the task has no holder', 'status', t.status) end

@@ -75,7 +75,7 @@ end
 
 local t = load_task(n)
 local new = cmsgpack.unpack(update)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
 local caller = instance ~= '' and instance or actor
 if refuse_task(t) and not is_open_to_others(t, new, caller) then return refuse_task(t) end

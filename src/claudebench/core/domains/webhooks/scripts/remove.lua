@@ -5,7 +5,9 @@
 -- KEYS  webhooks webhook webhookmeta
 -- ARGV  given_ms actor meta id
 -- Returns {position}.
-if redis.call('ZREM', k_webhooks, id) == 0 then return refuse(NOT_FOUND, 'there is no such webhook', 'id', id) end
+if redis.call('ZREM', k_webhooks, id) == 0 then
+  return refuse(NOT_FOUND, 'there is no such webhook', 'id', id, 'about', 'webhook')
+end
 redis.call('UNLINK', k_webhook(id))
 end_group('webhook.' .. id)
 local position = emit('webhook.removed', id, cjson.encode({id = id}))

@@ -16,7 +16,7 @@ local function allow_reply(t)
 end
 
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if refuse_task(t) then return refuse_task(t) end
 if refuse_unapproved(t) then return refuse_unapproved(t) end
 if not t.options.is_asking then

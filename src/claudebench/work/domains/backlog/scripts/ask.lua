@@ -28,7 +28,7 @@ local function reply_to_review(t, c, p)
 end
 
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 local is_repeated_call = t.options.is_asking and tonumber(epoch) == t.epoch - 1
 local p = kind == 'no change' and t.options.pull_root == t.n and pull_request_of(t)
 local is_repeated_reply = p and is_repeat(t, instance, epoch, 'completed')

@@ -5,7 +5,7 @@
 -- ARGV  given_ms actor meta n by text is_relayed
 -- `text` is a JSON string. Returns {position, now_ms, the instruction's number or 0, outlook}.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 local is_own_word = is_relayed ~= '1'
 if is_own_word and may_instruct(t) then
   local refusal = refuse_instruction(t)

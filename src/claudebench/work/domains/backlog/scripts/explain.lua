@@ -5,7 +5,7 @@
 -- ARGV  given_ms n
 -- Returns {a `TaskReason` (explanation.py), the task's pull request or ''}, as MessagePack.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'the task does not exist, or finished long ago') end
+if not t then return refuse(NOT_FOUND, 'the task does not exist, or finished long ago', 'about', 'task') end
 
 local function describe_owner(reason)
   local until_ms = tonumber(redis.call('ZSCORE', k_alive, t.owner) or 0)

@@ -20,7 +20,7 @@ local function builds_on_other_series(root)
 end
 
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 local refusal = refuse_unless_holder(t, tonumber(epoch))
 if refusal then return refusal end
 local root = root_of(t)

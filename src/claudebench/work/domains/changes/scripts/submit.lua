@@ -4,7 +4,7 @@
 -- ARGV  given_ms actor meta n epoch
 -- A task that waits for others stays pending. Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 if refuse_task(t) then return refuse_task(t) end
 if not is_taken_over(t) or tonumber(epoch) ~= t.epoch then
   return refuse(STALE, 'the takeover has ended meanwhile; to continue: claudebench task takeover t-' .. t.n,

@@ -35,7 +35,7 @@ local function reject_landed(c)
 end
 
 local t = load_task(n)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 local c = change_of(t)
 local refusal = refuse_task(t) or refuse_unapproved(t) or refuse_takeover(t, c)
 if refusal then return refusal end

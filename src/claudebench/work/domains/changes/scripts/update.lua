@@ -45,7 +45,7 @@ end
 
 local update = cmsgpack.unpack(packed_update)
 local t = find_task(update.task_id)
-if not t then return refuse(NOT_FOUND, 'there is no such task') end
+if not t then return refuse(NOT_FOUND, 'there is no such task', 'about', 'task') end
 local s = load_series(update.series)
 local c = change_of(t) or new_change(change_id_of(t), s.name, t)
 local refusal = refuse_unless_holder(t, update.epoch) or refuse_series(s) or refuse_more_changes(c.listed_in and 0 or 1)
