@@ -79,7 +79,9 @@ class BranchShop(Backlog):
         try:
             await self.user.call("task.complete", result=await self.runner.run(job), **holder)
         except AskUser as question:
-            await self.user.call("task.ask", question=question.question, kind=question.kind, **holder)
+            await self.user.call(
+                "task.ask", question=question.question, kind=question.kind, isPrivate=question.is_private, **holder
+            )
             return "asked"
         except SplitTask as split:
             await self.user.call("task.split", parts=split.parts, **holder)

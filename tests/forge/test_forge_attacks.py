@@ -187,4 +187,4 @@ async def test_a_missing_scope_needs_the_user(shop: BranchShop) -> None:
     write_program(hook, "echo refusing to allow an OAuth App to create or update workflow; exit 1")
     await shop.add("")
     assert (await shop.run("echo one > new"), len(shop.runs)) == (["asked"], 1)
-    assert not public_question_key(await shop.get("t-1"))
+    assert not public_question_key(await shop.user.task.get("t-1"))

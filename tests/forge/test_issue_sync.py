@@ -18,7 +18,7 @@ from tests.support.gitea import LABEL, REVIEWER, STRANGER, WRITER, wait_until
 from claudebench.client.async_client import AsyncClient
 from claudebench.work.forge.api.discovery import parse_issue_url
 from claudebench.work.forge.api.model import ForgeError
-from claudebench.work.forge.issues.questions import INVITATION
+from claudebench.work.forge.issues.questions import INVITATION, OPEN_MARKER
 from claudebench.work.forge.issues.records import list_open_issues
 from claudebench.work.forge.issues.sync import IssueSync
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
@@ -214,7 +214,7 @@ async def test_reply_answers_its_question(tracker: FollowedTracker, hosted: Host
     await worker.run_pass()
     assert await tracker.instructions() == ["Earlier", "Yes"]
     assert f"Answered by `{WRITER}`" in hosted.comments(1)[1]["body"]
-    assert hosted.comments(1)[-1]["body"].endswith(INVITATION)
+    assert hosted.comments(1)[-1]["body"].endswith(f"{INVITATION} {OPEN_MARKER}")
 
     await tracker.user.call("task.answer", id="t-1", text="Private")
     await tracker.ask(write_question("t-1", []))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NamedTuple, Ty
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from claudebench.client.records.change import ChangeAuthor
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import join_names
 
@@ -132,11 +133,9 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     is_from_user: bool = False
 
     @property
-    def author(self) -> str:
-        """Who has written the work, as review names them."""
-        if not self.is_from_user:
-            return self.agent
-        return f"the user, after {self.agent}" if self.agent else "the user"
+    def author(self) -> ChangeAuthor:
+        """Who has written the work."""
+        return ChangeAuthor(self.agent, self.is_from_user)
 
 
 class Snapshot(NamedTuple):

@@ -150,8 +150,8 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
     if item.commit:  # as in `git log`; by this line, pagers such as delta know that the previous diff has ended
         yield "header", f"commit {output.format_cell(item.commit)}"
     yield "title", _title(item)
-    if change.agent:
-        yield "same", f"       written by {shorten(change.agent)}"
+    if author := str(change.author):
+        yield "same", f"       written by {shorten(author)}"
     for link in item.links:
         yield "same", f"       {shorten(link.describe())}"
     yield from _describe_merge_request(item)

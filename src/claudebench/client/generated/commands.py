@@ -35,7 +35,9 @@ from claudebench.client.records.change import (
     ChangeOutcome, ChangeRecord, CodeChange, ExecutorLease, LineComment, ScreeningFinding, SeriesRecord,
 )
 from claudebench.client.records.issue import IssueUpdate, UnapprovedText, WriterComment
-from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord, PullRequestState
+from claudebench.client.records.pull_request import (
+    OpeningStep, PullRequestFeedback, PullRequestRecord, PullRequestState,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -907,7 +909,7 @@ class PullRequestCommands(CommandGroup):
 
     def record(
         self, series: str, version: int, state: PullRequestState, *, reason: str | None = None,
-        number: int | None = None, url: str | None = None, head: str | None = None,
+        step: OpeningStep | None = None, number: int | None = None, url: str | None = None, head: str | None = None,
         ci: Literal["failed", "needs_person", "none", "passed", "pending"] | None = None,
         is_approved: bool | None = None, merged_into: str | None = None,
         merged_revisions: Mapping[str, int] | None = None, **options: Unpack[CallOptions],
@@ -916,8 +918,8 @@ class PullRequestCommands(CommandGroup):
         """
         return self._run(
             "pull_request.record", PullRequestRecord, options, series=series, version=version, state=state,
-            reason=reason, number=number, url=url, head=head, ci=ci, isApproved=is_approved, mergedInto=merged_into,
-            mergedRevisions=merged_revisions,
+            reason=reason, step=step, number=number, url=url, head=head, ci=ci, isApproved=is_approved,
+            mergedInto=merged_into, mergedRevisions=merged_revisions,
         )
 
 
@@ -1175,11 +1177,12 @@ class TaskCommands(CommandGroup):
     def ask(
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
         kind: Literal["budget", "no change", "outsider", "question", "taken over"] | None = None,
-        **options: Unpack[CallOptions],
+        is_private: bool | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
         return self._run(
             "task.ask", Task, options, id=id, question=question, instanceId=instance_id, epoch=epoch, kind=kind,
+            isPrivate=is_private,
         )
 
     def assign(self, task_id: str, instance_id: str, **options: Unpack[CallOptions]) -> TaskAssignResult:

@@ -2254,6 +2254,8 @@ class TaskQuestion(ApiType, kw_only=True):
     """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; `taken over`: the
     user works on the task; `outsider`: its issue needs approval
     """
+    is_private: bool | None = None
+    """True if it must not be shown on a forge"""
 
 
 class TaskReportResult(ApiType, kw_only=True):

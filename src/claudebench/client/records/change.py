@@ -9,10 +9,12 @@ from __future__ import annotations
 import hashlib
 from datetime import datetime
 from enum import StrEnum
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 from msgspec import Meta
+
+from claudebench.client.records import old_sentences
 
 CHANGE_ID_LENGTH = 12
 OUTCOMES_MAX = 100  # in one call of `change.record`
@@ -84,6 +86,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         has_tests: whether a known test runner reported at least one test, anywhere in the output.
         batch: the tasks that were checked together, if there were several. Only their combined result was checked.
         hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
+        is_hook: whether a commit hook ran instead of the check. `command` is then the hook's title.
     """
 
     state: Literal["passed", "failed", "unchecked"]
@@ -95,16 +98,16 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     batch: list[str] = []
     hooks: list[str] = []
     has_tests: bool = False
+    is_hook: bool = False
+
+    def __post_init__(self) -> None:
+        if self.command.startswith(old_sentences.HOOK_TITLES):
+            msgspec.structs.force_setattr(self, "is_hook", True)
 
     @property
     def has_failed(self) -> bool:
         """Whether the check ran and failed."""
         return self.state == "failed"
-
-    @property
-    def is_hook(self) -> bool:
-        """Whether a commit hook ran instead of the check. `command` is then the hook's title."""
-        return self.command.startswith(("pre-commit hook (", "commit-msg hook ("))
 
 
 class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
@@ -116,6 +119,19 @@ class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
     is_generated: bool = False  # a lock file, for example; review shows it last
 
 
+class ChangeAuthor(NamedTuple):
+    """Who has written a revision. If the user has taken the task over, `agent` is the one before them, or ''."""
+
+    agent: str = ""
+    is_user: bool = False
+
+    def __str__(self) -> str:
+        """Return a name such as `claude:haiku` or `the user, after codex`; '' if the author is unknown."""
+        if not self.is_user:
+            return self.agent
+        return f"the user, after {self.agent}" if self.agent else "the user"
+
+
 class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """The content of a change, as review shows it.
 
@@ -124,7 +140,8 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
         summary: what the agent wrote about its work.
         message: the verbatim message of each commit of a landed change; '' for work that has not landed.
-        agent: the name of the program that made it, such as `claude:haiku`. After a takeover, it names the user too.
+        agent: the name of the program that made it, such as `claude:haiku`.
+        is_from_user: whether the user has submitted it after a takeover.
         patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
     """
 
@@ -139,7 +156,21 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     summary: str = ""
     message: str = ""
     agent: str = ""
+    is_from_user: bool = False
     patch_digest: str = ""
+
+    def __post_init__(self) -> None:
+        if takeover := old_sentences.USER_AS_AUTHOR.fullmatch(self.agent):
+            self.set_author(ChangeAuthor(takeover["agent"] or "", is_user=True))
+
+    @property
+    def author(self) -> ChangeAuthor:
+        """Who has written it."""
+        return ChangeAuthor(self.agent, self.is_from_user)
+
+    def set_author(self, author: ChangeAuthor) -> None:
+        """Record who has written it."""
+        self.agent, self.is_from_user = author
 
 
 class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):

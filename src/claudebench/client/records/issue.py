@@ -11,8 +11,6 @@ ISSUE_LABEL = "issue"
 """The label of every task that came from an issue. Agents can change labels, so it proves nothing."""
 OUTSIDER = "outsider"
 """The kind of question with which a task waits until the user has approved its issue's text."""
-PUSH_BLOCKED = "The change cannot be pushed without you."
-"""The first sentence of a question that quotes git, and is therefore never shown on a forge."""
 PAGE_MAX = 200  # records in one reply, and ids in one request
 COMMENTS_MAX = 30  # a thread's newest comments, which reach the task
 COMMENT_LENGTH_MAX = 4_000

@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from claudebench.client.records import old_sentences
 from claudebench.client.records.change import CiState, CommitId, LineComment
 
 PULL_SERIES_PREFIX = "shared/pull/"
@@ -36,6 +37,16 @@ class PullRequestState(StrEnum):
     CLOSED = "closed"
 
 
+class OpeningStep(StrEnum):
+    """How far a worker has come with opening a pull request. Each step after `none` counts towards its limit."""
+
+    NONE = "none"  # it waits for its task, for a free slot or for the user, or it is open
+    CHECKING = "checking"  # its branch is being checked on top of the target
+    REPAIRING = "repairing"  # that check has sent it back to its agent
+    TARGET_FAILS = "target_fails"  # the target fails the check by itself
+    CREATING = "creating"  # the request may have reached the forge
+
+
 class PullRequestRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """A series that reaches its target through a pull request."""
 
@@ -48,6 +59,7 @@ class PullRequestRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defau
     member: Annotated[str, Meta(description="The user whose worker has begun it; empty for the owner")] = ""
     version: Annotated[int, Meta(description="The fencing token of `pull_request.record`")] = 0
     reason: Annotated[str, Meta(description="Why it is not opened yet, or what else it waits for")] = ""
+    step: Annotated[OpeningStep, Meta(description="How far its opening has come")] = OpeningStep.NONE
     number: int = 0
     url: str = ""
     head: Annotated[str, Meta(description="Its latest commit on the forge")] = ""
@@ -98,5 +110,6 @@ def read_stored_pull_request(packed: bytes) -> PullRequestRecord:
     """Decode a stored record, without the fields that only scripts use (see work/ledger/pull_requests.lua)."""
     stored = msgspec.msgpack.decode(packed)
     stored["branch"] = branch_of(stored["series"])
+    stored.setdefault("step", old_sentences.OPENING_STEPS.get(stored["reason"], OpeningStep.NONE))
     names = zip(PullRequestRecord.__struct_fields__, PullRequestRecord.__struct_encode_fields__, strict=True)
     return msgspec.convert({encoded: stored[name] for name, encoded in names if name in stored}, PullRequestRecord)

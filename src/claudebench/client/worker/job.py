@@ -112,15 +112,21 @@ class Paused(ReleaseTask):
 class AskUser(Exception):
     """An exception that releases the task until the user answers a question. It uses no attempt.
 
-    If `kind` is `no change`, the user can also accept the task as done.
+    If `kind` is `no change`, the user can also accept the task as done. A question that `is_private` names something
+    on this machine, such as a secret's place or a command, and is never shown on a forge.
     """
 
     def __init__(
-        self, question: str, kind: Literal["question", "no change", "budget", "taken over"] = "question"
+        self,
+        question: str,
+        kind: Literal["question", "no change", "budget", "taken over"] = "question",
+        *,
+        is_private: bool = False,
     ) -> None:
         super().__init__(question)
         self.question = question
         self.kind = kind
+        self.is_private = is_private
 
 
 class SplitTask(Exception):

@@ -109,7 +109,9 @@ def _find_release(job: Job, instance_id: str, error: BaseException) -> Outcome |
     if isinstance(error, AskUser):
         question = to_utf8(job.mask(error.question).strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
         ask = prepare(
-            lambda server: server.task.ask(id_, question, instance_id=instance_id, epoch=epoch, kind=error.kind)
+            lambda server: server.task.ask(
+                id_, question, instance_id=instance_id, epoch=epoch, kind=error.kind, is_private=error.is_private
+            )
         )
         return Outcome(job, OutcomeKind.ASKED, ask)
     if isinstance(error, SplitTask):

@@ -89,8 +89,8 @@ local function create_pull_request(root, repository, target, member)
   local count = redis.call('HINCRBY', k_task(root.n), 'pullRequests', 1)
   local name = 't-' .. root.n .. '-' .. string.sub(change_id_of(root), 1, 6) .. (count > 1 and '-' .. count or '')
   local p = {series = 'shared/pull/' .. name, n = root.n, task_id = 't-' .. root.n, member = member,
-    repository = repository, target = target, state = 'unopened', version = 0, reason = '', number = 0, url = '',
-    head = '', ci = 'none', is_approved = false, rounds = 0, delivered = {},
+    repository = repository, target = target, state = 'unopened', version = 0, reason = '', step = 'none',
+    number = 0, url = '', head = '', ci = 'none', is_approved = false, rounds = 0, delivered = {},
     previous = redis.call('HGET', k_task(root.n), 'pullRequest') or ''}
   redis.call('HSET', k_task(root.n), 'pullRequest', p.series)
   redis.call('ZADD', k_activepulls, redis.call('HINCRBY', k_changemeta, 'pulls', 1), p.series)

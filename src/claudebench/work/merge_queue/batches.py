@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 import msgspec
 
 from claudebench.client.generated.types import ChangeRevision
-from claudebench.client.records.change import CheckResult
+from claudebench.client.records.change import ChangeAuthor, CheckResult
 from claudebench.errors import Stale
 from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.git.command import GitError
@@ -93,7 +93,7 @@ class RevisionSubmission:
     snapshot: Snapshot
     message: str
     follow_up_message: str = ""
-    agent: str = ""
+    author: ChangeAuthor = ChangeAuthor()  # noqa: RUF009 - it is immutable
     hooks: tuple[str, ...] = ()
     shown_conflicts: Collection[str] = ()
     is_repair: bool = False
@@ -436,7 +436,7 @@ class BatchLander:
         for entry in self._batch:
             submission = entry.submission
             claim = ChangeRevision(id=submission.change_id, revision=submission.revision, epoch=submission.epoch)
-            revisions.append(NewRevision(claim, submission.agent, submission.hooks, submission.follow_up_message))
+            revisions.append(NewRevision(claim, submission.author, submission.hooks, submission.follow_up_message))
         await self._series.publish(view, checked, revisions)
         for entry in self._batch:
             entry.has_landed = True

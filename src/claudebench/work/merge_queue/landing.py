@@ -219,9 +219,9 @@ class LandingSeries(Series):
         }
 
     async def _describe_again(self, change: SeriesChange) -> ChangeOutcome:
-        """Return a landing with the diff that git shows now, and the stored check and agent."""
+        """Return a landing with the diff that git shows now, and the stored check and author."""
         stored = await self.records.read_details(change.id) or CodeChange()
-        return await self._repository.describe_landing(change, stored.check, stored.agent)
+        return await self._repository.describe_landing(change, stored.check, stored.author)
 
     async def _remove(self, removals: Sequence[ChangeRemoval], findings: Sequence[ChangeOutcome] = ()) -> None:
         """Save changes on their branches, and then record that they leave the series, together with `findings`."""

@@ -67,7 +67,7 @@ class ChangeRecords:
             await self._changes.record(self.series, self._term, group, passed=passed or None)
 
     async def read_details(self, change_id: str) -> CodeChange | None:
-        """Return a change's stored details, without the diff."""
+        """Return a change's stored details, without the diff. The id can also be its task's."""
         page = await self._changes.list(ids=[change_id], details=True)
         return page.changes[0].details if page.changes else None
 

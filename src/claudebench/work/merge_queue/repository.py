@@ -7,7 +7,7 @@ import hashlib
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from claudebench.client.records.change import ChangeState
+from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.work.commit_message import join_messages, read_summary
 from claudebench.work.git.command import Git
 from claudebench.work.merge_queue.changes import describe_change
@@ -83,12 +83,12 @@ class Repository:
         details.patch_digest = hashlib.sha256(" ".join(patches.values()).encode()).hexdigest()
         return details
 
-    async def describe_landing(self, change: SeriesChange, check: CheckResult, agent: str) -> ChangeOutcome:
+    async def describe_landing(self, change: SeriesChange, check: CheckResult, author: ChangeAuthor) -> ChangeOutcome:
         """Return the outcome that records a change as landed, with its diff from git."""
         outcome = change.outcome(ChangeState.LANDED)
         outcome.details = await self.describe_for_record(change)
         outcome.details.check = check
-        outcome.details.agent = agent
+        outcome.details.set_author(author)
         return outcome
 
 

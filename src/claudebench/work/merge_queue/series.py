@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.generated.types import ChangeRevision
-    from claudebench.client.records.change import ChangeOutcome, ChangeRecord, CheckResult
+    from claudebench.client.records.change import ChangeAuthor, ChangeOutcome, ChangeRecord, CheckResult
     from claudebench.work.commit_message import CommitStyle
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
@@ -49,10 +49,10 @@ class QueueReporter(Protocol):
 
 
 class NewRevision(NamedTuple):
-    """A revision that a rebuild adds to the series, the agent that wrote it, and the hooks that accepted it."""
+    """A revision that a rebuild adds to the series, its author, and the hooks that accepted it."""
 
     claim: ChangeRevision
-    agent: str
+    author: ChangeAuthor
     hooks: tuple[str, ...] = ()
     follow_up_message: str = ""
 
@@ -172,4 +172,4 @@ class Series(ABC):
 
     async def _describe_new(self, change: SeriesChange, check: CheckResult, revision: NewRevision) -> ChangeOutcome:
         check = replace(check, hooks=list(revision.hooks))
-        return await self._repository.describe_landing(change, check, revision.agent)
+        return await self._repository.describe_landing(change, check, revision.author)

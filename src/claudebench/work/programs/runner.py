@@ -318,7 +318,8 @@ class ProgramRunner:
             await self.budgets.require(job)
             raise Paused("the budget was raised while the agent stopped")
         if call := ending.report.waited_for:
-            raise AskUser(f"Nobody approved this call: {call}. Answer when you can approve it, or name another way.")
+            question = f"Nobody approved this call: {call}. Answer when you can approve it, or name another way."
+            raise AskUser(question, is_private=True)
         if ending.code == TRY_LATER:
             raise ReleaseTask(_release_delay_s(job))
         if ending.code:

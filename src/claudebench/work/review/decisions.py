@@ -357,7 +357,7 @@ async def _correct_stored_diff(series: ReviewedSeries, change: NamedChange) -> d
         return {}
     if record.digest == await digest_from_git(series.repository, in_git):
         return {}
-    outcome = await series.repository.describe_landing(in_git, record.details.check, record.details.agent)
+    outcome = await series.repository.describe_landing(in_git, record.details.check, record.details.author)
     return _report_outcome(series, outcome)
 
 

@@ -228,7 +228,7 @@ def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
     if stored := item.change:
         in_git.check = stored.check
         in_git.summary = in_git.summary or stored.summary  # the stored one is masked
-        in_git.agent = stored.agent
+        in_git.set_author(stored.author)
     item.change = in_git
 
 

@@ -13,7 +13,7 @@ import msgspec
 from claudebench.agents.protocol.instructions import last_number
 from claudebench.base.agent_choice import is_same_agent, split_agent
 from claudebench.base.identity import OWNER, member_of
-from claudebench.client.records.change import ChangeState
+from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.client.records.pull_request import is_pull_series
 from claudebench.client.typed_calls import prepare
 from claudebench.client.worker.job import AskUser, FailTask, Paused
@@ -70,7 +70,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
         await attempt.programs.require_success(attempt.job, program, ending)
     except (AskUser, FailTask):
         # Store the unfinished change, so that review can show it.
-        details = await describe_unfinished(attempt, await worktree.snapshot(), summary, program.name)
+        details = await describe_unfinished(attempt, await worktree.snapshot(), summary, ChangeAuthor(program.name))
         await attempt.update_change(ChangeState.WORKING, details=details)
         raise
 

@@ -14,7 +14,7 @@ from claudebench.work.model import WorkerMetadata, read_metadata
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, ScreeningFinding
+    from claudebench.client.records.change import ChangeAuthor, ChangeRecord, ChangeState, CodeChange, ScreeningFinding
     from claudebench.client.worker.job import Job
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.repository import Repository
@@ -93,11 +93,11 @@ class CodingAttempt:
         job = self.job
         return await self.programs.server.agent.track_instructions(job.id, job.epoch, step, number=number, code=code)
 
-    async def describe_work(self, snapshot: Snapshot, summary: str, author: str) -> CodeChange:
+    async def describe_work(self, snapshot: Snapshot, summary: str, author: ChangeAuthor) -> CodeChange:
         """Return the details with which review shows work that has not landed."""
         details = await self.repository.describe_ranges([snapshot])
         details.summary = summary
-        details.agent = author
+        details.set_author(author)
         return details
 
     async def update_change(

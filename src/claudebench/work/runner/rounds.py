@@ -248,7 +248,7 @@ class TaskRounds:
         if findings := await screen_ci_files(self._attempt, self._state, revision):
             self._state.findings = [finding.fingerprint for finding in findings]
             self._enter(RoundPhase.REPAIR, describe_findings(findings, CI_INSTRUCTIONS))
-            raise AskUser(write_ci_question(self._job.id, findings))
+            raise AskUser(write_ci_question(self._job.id, findings), is_private=True)
 
     async def _find_hooks(self, snapshot: Snapshot) -> list[CommitHook]:
         """Return the hooks that can run. If the agent has deleted their tools, install these again first."""
@@ -309,7 +309,7 @@ class TaskRounds:
         if is_kept or state.failures + 1 >= ROUNDS_MAX:
             state.failures = 0
             self._enter(RoundPhase.REPAIR, describe_findings(findings))
-            raise AskUser(write_question(self._job.id, findings))
+            raise AskUser(write_question(self._job.id, findings), is_private=True)
         self._job.note(f"stopped: {findings[0]}")
         await self._fail_round(describe_findings(findings), str(findings[0]))
         return False
@@ -363,7 +363,7 @@ class TaskRounds:
             snapshot=snapshot,
             message=revision.message,
             follow_up_message=revision.follow_up_message,
-            agent=self._state.author,
+            author=self._state.author,
             hooks=self._hook_titles,
             shown_conflicts=self._state.shown_conflicts,
             is_repair=bool(self._contested),

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from claudebench.base.retry import doubled_s
 from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, change_id_of
-from claudebench.client.records.issue import PUSH_BLOCKED
 from claudebench.client.records.pull_request import branch_of, is_pull_series
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.job import AskUser, Paused, SplitTask
@@ -99,7 +98,7 @@ class MergeQueueRunner:
         except SeriesEnded as error:
             raise TaskInterrupted(error.reason, SERIES_END_S if self.queues.mode else UNPOLLED_END_S) from None
         except SeriesBlocked as error:
-            raise AskUser(f"{PUSH_BLOCKED} {error.reason}") from None
+            raise AskUser(f"The change cannot be pushed without you. {error.reason}", is_private=True) from None
         except (MergeQueuePaused, SetupFailed) as error:
             self.pause(error)
             raise Paused("the queue is paused") from None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.client.records.change import ChangeState
+from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.model import list_names
 
@@ -41,7 +41,9 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
     return findings
 
 
-async def describe_unfinished(attempt: CodingAttempt, snapshot: Snapshot, summary: str, author: str) -> CodeChange:
+async def describe_unfinished(
+    attempt: CodingAttempt, snapshot: Snapshot, summary: str, author: ChangeAuthor
+) -> CodeChange:
     """Return the details of work that was not submitted, without the diff if it has findings or has had them."""
     change = attempt.change
     details = await attempt.describe_work(snapshot, summary, author)

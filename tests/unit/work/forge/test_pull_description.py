@@ -62,7 +62,7 @@ def test_texts_go_into_fitting_sections(template: str, paragraphs: str) -> None:
 
 def test_the_agent_is_named_after_a_takeover() -> None:
     """The template's question about the agent gets only the agent's name."""
-    body = fill_template("- Agent:", summary="SUMMARY", check="CHECK", closes="", agent="the user, after claude:haiku")
+    body = fill_template("- Agent:", summary="SUMMARY", check="CHECK", closes="", agent="claude:haiku")
 
     assert body.endswith("- Agent: `claude`")
 

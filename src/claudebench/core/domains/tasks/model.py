@@ -474,6 +474,7 @@ class TaskQuestion(TaskComment, kw_only=True):
     """A question that a user must answer before the task continues."""
 
     kind: QuestionKind
+    is_private: Annotated[bool | UnsetType, Meta(description="True if it must not be shown on a forge")] = UNSET
 
 
 class Task(msgspec.Struct, rename="camel", kw_only=True):

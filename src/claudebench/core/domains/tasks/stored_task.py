@@ -122,6 +122,7 @@ class StoredComment(msgspec.Struct):
     by: str
     text: str
     kind: QuestionKind = "question"  # of a question
+    private: bool | UnsetType = UNSET  # of a question
     guest: str | UnsetType = UNSET
     number: int | UnsetType = UNSET  # of an instruction
     delivered: bool | UnsetType = UNSET
@@ -234,7 +235,7 @@ def set_result(task: Task, stored: bytes) -> None:
 
 def read_question(stored: bytes) -> TaskQuestion:
     question = _decode_comment(stored)
-    return TaskQuestion(question.text, question.by, iso(question.at), kind=question.kind)
+    return TaskQuestion(question.text, question.by, iso(question.at), kind=question.kind, is_private=question.private)
 
 
 def _read_comments(newest_first: Sequence[bytes]) -> list[TaskComment]:

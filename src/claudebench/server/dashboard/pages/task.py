@@ -300,7 +300,7 @@ async def read_task(page: PageRequest) -> PageContent:
     is_open = task.status in {"pending", "in_progress"}
     saved = await read_saved_calls(page, workspace, id_) if attempts else None
     session = sessions.get(agents[0]) if agents else None
-    program = _read_metadata(task).agent or (item.change.agent if item.change else "")
+    program = _read_metadata(task).agent or (str(item.change.author) if item.change else "")
     agent, _, chosen_model = (session.session.agent if session else program).partition(":")
     used_models = [row.group["model"] for row in usage.rows if row.requests and row.group["model"]]
     user = "You" if (task.member or "") == page.identity.member else task.member or "The owner"

@@ -37,9 +37,12 @@ class SuspensionStore:
 
     connection: Connection
 
-    async def ask(self, origin: Origin, n: int, fence: tuple[str, str], text: str, kind: str) -> Change[model.Task]:
+    async def ask(
+        self, origin: Origin, n: int, fence: tuple[str, str], text: str, kind: str, *, is_private: bool = False
+    ) -> Change[model.Task]:
         """Release a task until a user has answered the question `text`."""
-        return read_task_change(await self.connection.change(ASK, origin, n, *fence, msgspec.json.encode(text), kind))
+        question = (msgspec.json.encode(text), kind, int(is_private))
+        return read_task_change(await self.connection.change(ASK, origin, n, *fence, *question))
 
     async def answer(self, origin: Origin, request: model.TaskAnswerRequest, by: str) -> Change[model.Task]:
         """Store the answer of the user `by`. The task can then be claimed again, or is completed with `accept`."""
@@ -53,6 +56,7 @@ class SuspensionStore:
 class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
     question: Annotated[model.Message, Meta(description="What the user reads")]
     kind: model.QuestionKind = "question"
+    is_private: Annotated[bool, Meta(description="Whether it must not be shown on a forge")] = False
 
 
 class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
@@ -65,7 +69,10 @@ async def ask(request: TaskAskRequest, context: Context, store: SuspensionStore)
     """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
     origin = context.origin(request.instance_id or "")
     question = masked(request.question)
-    return context.record_change(await store.ask(origin, request.number, request.fence, question, request.kind))
+    change = await store.ask(
+        origin, request.number, request.fence, question, request.kind, is_private=request.is_private
+    )
+    return context.record_change(change)
 
 
 @handler("task.answer", consistency=Consistency.LINEARIZABLE, right="answer")

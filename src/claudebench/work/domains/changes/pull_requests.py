@@ -19,6 +19,7 @@ from claudebench.client.records.change import ONLY_LINE_COMMENTS, CiState, Commi
 from claudebench.client.records.pull_request import (
     FEEDBACK_BYTES_MAX,
     FeedbackResult,
+    OpeningStep,
     PullRequestFeedback,
     PullRequestRecord,
     PullRequestState,
@@ -81,6 +82,7 @@ class PullRequestRecordRequest(ChangeRequest):
     version: Annotated[Count, Meta(description="The record's `version` before the forge was read")]
     state: Annotated[PullRequestState, Meta(description="Its state on the forge")]
     reason: Annotated[str, Meta(description="What it waits for; a long text is shortened")] = ""
+    step: Annotated[OpeningStep, Meta(description="How far its opening has come")] = OpeningStep.NONE
     number: Annotated[int, Meta(ge=0, le=2**40, description="Its number on the forge")] = 0
     url: Annotated[
         str,
@@ -173,7 +175,9 @@ class PullRequestStore:
         return PullRequestPage(records, str(next_cursor) if next_cursor else UNSET)
 
     async def record(self, origin: Origin, request: PullRequestRecordRequest) -> Change[PullRequestRecord]:
-        seen = {name: getattr(request, name) for name in ("state", "number", "url", "head", "ci", "is_approved")}
+        seen = {
+            name: getattr(request, name) for name in ("state", "step", "number", "url", "head", "ci", "is_approved")
+        }
         seen["reason"] = masked(request.reason[:MESSAGE_MAX])[:REASON_MAX]
         arguments = (request.series, request.version, _pack(seen), request.merged_into, _pack(request.merged_revisions))
         position, packed = await self.connection.change(RECORD, origin, *arguments)

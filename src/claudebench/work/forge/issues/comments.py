@@ -19,9 +19,14 @@ def comment_key(comment: ForgeComment) -> str:
     return f"{comment.id}.{digest[:12]}"
 
 
-def comment_heading(comment: ForgeComment) -> str:
-    """Return the line with which a comment begins on its task."""
-    return f"{comment.author.login}, a maintainer, wrote (comment {comment.id}):"
+def is_copy_of(text: str, comment: ForgeComment) -> bool:
+    """Return whether a task's comment is what `to_task_comment` has made of any version of a forge's comment."""
+    heading = text.partition("\n")[0]
+    return heading.endswith(_source_marker(comment))
+
+
+def _source_marker(comment: ForgeComment) -> str:
+    return f"(comment {comment.id}):"
 
 
 def to_task_comment(comment: ForgeComment) -> WriterComment | None:
@@ -32,4 +37,5 @@ def to_task_comment(comment: ForgeComment) -> WriterComment | None:
     words = visible_text(without_quotes(comment.body))
     if not words.replace(QUOTATION, "").strip():
         return None
-    return WriterComment(comment_key(comment), shorten_comment(f"{comment_heading(comment)}\n{words}"))
+    heading = f"{comment.author.login}, a maintainer, wrote {_source_marker(comment)}"
+    return WriterComment(comment_key(comment), shorten_comment(f"{heading}\n{words}"))

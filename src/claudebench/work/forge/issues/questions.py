@@ -8,37 +8,37 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from claudebench.client.records import old_sentences
 from claudebench.client.records.change import change_id_of
-from claudebench.client.records.issue import PUSH_BLOCKED
 from claudebench.errors import Conflict, NotFound, Stale
 from claudebench.work.forge.api.comments import find_own, own_key, write_comment
-from claudebench.work.forge.issues.comments import comment_heading, comment_key, to_task_comment
+from claudebench.work.forge.issues.comments import comment_key, is_copy_of, to_task_comment
 from claudebench.work.forge.markdown import to_markdown
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
     from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.client.generated.types import Task
     from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeThread
 
 HEADINGS = {"question": "**ClaudeBench has a question.**", "no change": "**The agent has changed nothing.** It wrote:"}
-# Such questions name a secret's place, a CI file, or a command on the user's machine. Only the user can settle them.
-LOCAL_QUESTION = re.compile(
-    rf"claudebench (review allow|task takeover)|Nobody approved this call|{re.escape(PUSH_BLOCKED)}"
-)
 INVITATION = "_The next comment by somebody with write access goes to the agent as the answer._"
+OPEN_MARKER = "<!-- open -->"
 QUESTION_KEY = re.compile(r"question/(?P<task>t-[1-9][0-9]{0,13})/(?P<change>[0-9a-f]+)/[0-9]+")
 ANSWER_MARKER = re.compile(r"<!-- answer:(\S+) -->\s*\Z")
 
 
-def public_question_key(task: Mapping[str, Any]) -> str:
+def public_question_key(task: Task) -> str:
     """Return the key of the comment for a task's question, or '' unless it has one that may be published."""
-    question = task.get("question")
-    if not question or question["kind"] not in HEADINGS or LOCAL_QUESTION.search(question["text"]):
+    question = task.question
+    if not question or question.kind not in HEADINGS:
         return ""
-    return f"question/{task['id']}/{change_id_of(task['id'], task['createdAt'])}/{task['epoch']}"
+    if question.is_private or old_sentences.PRIVATE_QUESTION.search(question.text):
+        return ""
+    return f"question/{task.id}/{change_id_of(task.id, task.created_at)}/{task.epoch}"
 
 
 def without_answers(comments: Sequence[ForgeComment]) -> list[ForgeComment]:
@@ -61,7 +61,7 @@ class QuestionMirror:
     on_answer: Callable[[ForgeThread, ForgeComment], None] | None = None
 
     async def sync(
-        self, thread: ForgeThread, tasks: Sequence[Mapping[str, Any]], comments: Sequence[ForgeComment]
+        self, thread: ForgeThread, tasks: Sequence[Task], comments: Sequence[ForgeComment]
     ) -> list[ForgeComment]:
         """Settle the thread's open question, and post the next one of `tasks`. Return the comments that are no answers.
 
@@ -74,7 +74,8 @@ class QuestionMirror:
             if not task:
                 continue
             if ending := await self._settle(thread, task, own_key(comment), comments[index + 1 :]):
-                body = comment.body.rstrip().removesuffix(INVITATION) + ending
+                question, _, _ = comment.body.rstrip().rpartition("\n")
+                body = f"{question}\n{ending}"
                 comments[index] = await self.forge.edit_comment(comment.id, body)
             else:
                 is_waiting = True
@@ -82,21 +83,20 @@ class QuestionMirror:
             await self._post_next(thread, tasks, comments)
         return without_answers(comments)
 
-    async def _find_asker(self, comment: ForgeComment) -> dict[str, Any] | None:
+    async def _find_asker(self, comment: ForgeComment) -> Task | None:
         """Return the task whose question a comment shows as open."""
         key = QUESTION_KEY.fullmatch(own_key(comment))
-        if not key or not comment.body.rstrip().endswith(INVITATION):
+        is_open = comment.body.rstrip().endswith((OPEN_MARKER, old_sentences.OPEN_QUESTION_END))
+        if not key or not is_open:
             return None
         try:
-            task: dict[str, Any] = await self.server.call("task.get", id=key["task"])
+            task = await self.server.task.get(key["task"])
         except NotFound:
             return None
-        is_from_this_server = change_id_of(task["id"], task["createdAt"]) == key["change"]
+        is_from_this_server = change_id_of(task.id, task.created_at) == key["change"]
         return task if is_from_this_server else None
 
-    async def _settle(
-        self, thread: ForgeThread, task: Mapping[str, Any], key: str, later: Sequence[ForgeComment]
-    ) -> str:
+    async def _settle(self, thread: ForgeThread, task: Task, key: str, later: Sequence[ForgeComment]) -> str:
         """Answer a question with the first reply. Return the comment's new last line, or '' while it is open."""
         is_open = public_question_key(task) == key
         reply = next(filter(to_task_comment, later), None)
@@ -107,30 +107,28 @@ class QuestionMirror:
             if self.on_answer:
                 self.on_answer(thread, reply)
             return f"_Answered by `{reply.author.login}` below._ <!-- answer:{comment_key(reply)} -->"
-        if task["status"] == "cancelled":
+        if task.status == "cancelled":
             return "_The task was cancelled, so this needs no answer._"
         return "_Answered in ClaudeBench._"
 
-    async def _answer(self, task: Mapping[str, Any], reply: ForgeComment) -> bool:
+    async def _answer(self, task: Task, reply: ForgeComment) -> bool:
         answer = to_task_comment(reply)
         assert answer
         try:
-            await self.server.call("task.answer", id=task["id"], epoch=task["epoch"], text=answer.text)
+            await self.server.task.answer(task.id, epoch=task.epoch, text=answer.text)
         except (Conflict, Stale):  # the user or another worker was faster
-            return _has_received(await self.server.call("task.get", id=task["id"]), reply)
+            return _has_received(await self.server.task.get(task.id), reply)
         return True
 
-    async def _post_next(
-        self, thread: ForgeThread, tasks: Sequence[Mapping[str, Any]], comments: Sequence[ForgeComment]
-    ) -> None:
+    async def _post_next(self, thread: ForgeThread, tasks: Sequence[Task], comments: Sequence[ForgeComment]) -> None:
         for task in tasks:
             key = public_question_key(task)
-            if key and not find_own(comments, key):
-                question = task["question"]
-                paragraphs = [HEADINGS[question["kind"]], to_markdown(self.mask(question["text"])), INVITATION]
+            if task.question and key and not find_own(comments, key):
+                text = to_markdown(self.mask(task.question.text))
+                paragraphs = [HEADINGS[task.question.kind], text, f"{INVITATION} {OPEN_MARKER}"]
                 await write_comment(self.forge, thread, key, "\n\n".join(paragraphs))
                 return
 
 
-def _has_received(task: Mapping[str, Any], reply: ForgeComment) -> bool:
-    return any(comment["text"].startswith(comment_heading(reply)) for comment in task.get("comments", ()))
+def _has_received(task: Task, reply: ForgeComment) -> bool:
+    return any(is_copy_of(comment.text, reply) for comment in task.comments or ())

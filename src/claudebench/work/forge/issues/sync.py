@@ -10,9 +10,7 @@ from collections import defaultdict
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
-
-import msgspec
+from typing import TYPE_CHECKING, Literal
 
 from claudebench.base.identity import OWNER
 from claudebench.client.records.issue import IssueUpdate, describe_ended_task
@@ -31,6 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.client.generated.types import Task
     from claudebench.client.records.issue import IssueRecord, IssueState
     from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeIssue, ForgePullRequest
 
@@ -46,7 +45,7 @@ class IssuePass:
     member: str
     records: dict[int, IssueRecord]
     listed: dict[int, ForgeIssue]
-    asking: dict[int, list[dict[str, Any]]]
+    asking: dict[int, list[Task]]
     visited: set[int] = field(default_factory=set)
     pull_requests: list[ForgePullRequest] | None = None  # the open ones, which are read only for a new issue
 
@@ -98,17 +97,17 @@ class IssueSync:
 
     async def _begin_pass(self) -> IssuePass:
         repository = self._forge.repository.key
-        caller = await self._server.call("member.get_own")
+        caller = await self._server.member.get_own()
         records = await list_open_issues(self._server, repository)
         issues = await self._forge.list_issues(self._label) if self._label else []
         listed = {issue.number: issue for issue in issues if issue.is_open and issue.has_label(self._label)}
-        page = await self._server.call("task.list", status="asking", order="asc", limit=ASKING_MAX)
-        tasks = {task["id"]: task for task in page["tasks"] if public_question_key(task)}
+        page = await self._server.task.list(status="asking", order="asc", limit=ASKING_MAX)
+        tasks = {task.id: task for task in page.tasks if public_question_key(task)}
         asking = defaultdict(list)
         for task_id, record in (await find_issues(self._server, list(tasks))).items():
             if record.repository == repository:
                 asking[record.number].append(tasks[task_id])
-        return IssuePass(caller["member"], records, listed, asking)
+        return IssuePass(caller.member, records, listed, asking)
 
     def _expire_oldest(self, known: IssuePass) -> None:
         """Make this pass read again some of the issues whose changes the list does not show."""
@@ -238,32 +237,35 @@ class IssueSync:
         known.records[issue.number] = update.issue
         self._synced[issue.number] = _sync_state(known, issue)
 
-    async def _sync_thread(self, issue: ForgeIssue, asking: list[dict[str, Any]]) -> list[ForgeComment]:
+    async def _sync_thread(self, issue: ForgeIssue, asking: list[Task]) -> list[ForgeComment]:
         if not issue.comment_count and not asking:
             return []
         thread = ForgeThread(issue.number)
         return await self._questions.sync(thread, asking, await self._forge.list_comments(thread))
 
     async def _withdraw(
-        self, known: IssuePass, record: IssueRecord, issue: ForgeIssue | None, state: IssueState
+        self,
+        known: IssuePass,
+        record: IssueRecord,
+        issue: ForgeIssue | None,
+        state: Literal["closed", "deleted", "unlabelled"],
     ) -> None:
         if not issue:
             await self._forge.check_access()  # without access, every issue seems to be deleted
-        reply = await self._server.call(
-            "issue.withdraw",
+        update = await self._server.issue.withdraw(
             repository=record.repository,
             number=record.number,
             state=state,
-            updatedAt=int(issue.updated_at) if issue else None,
+            updated_at=int(issue.updated_at) if issue else None,
             cancels=await self._choose_cancellation(record),
         )
         del known.records[record.number]
-        if msgspec.convert(reply, IssueUpdate).outcome == "cancelled":
+        if update.outcome == "cancelled":
             self._report(f"#{record.number}", "cancelled", f"{record.task_id}: the issue {WITHDRAWALS[state]}")
             if issue:
                 await self._sync_thread(issue, [])
 
-    async def _choose_cancellation(self, record: IssueRecord) -> str:
+    async def _choose_cancellation(self, record: IssueRecord) -> Literal["all", "nothing", "uncompleted"]:
         """Return which tasks a withdrawal cancels. Cancelling a completed task closes its pull request."""
         recorded = await PullRequestRecords(self._server).find(record.task_id)
         if not recorded or not recorded.is_active:

@@ -102,7 +102,7 @@ def _describe_check(changes: Sequence[DescribedChange]) -> str:
     result = "No check ran before the push."
     if check.state == "passed":
         result = f"{to_code(check.command)} passed locally{', at the second try' if check.flaky_output else ''}."
-    agents = sorted({change.details.agent for change in changes if change.details.agent})
+    agents = sorted({str(change.details.author) for change in changes} - {""})
     authors = f" by {', '.join(map(to_code, agents))}" if agents else ""
     return f"{result} Written{authors} with ClaudeBench."
 

@@ -51,7 +51,7 @@ async def disown(tracked: TrackedPull) -> None:
     record = tracked.record
     problem = f"{tracked.name} is not from {record.branch}"
     if is_cancelled(record):
-        await tracked.store(state=PullRequestState.CLOSED, reason=problem)
+        await tracked.store(replace(record, state=PullRequestState.CLOSED), problem)
     else:
         await tracked.report_problem(f"{problem}; to end its task: claudebench review drop {record.task_id}")
 
@@ -87,7 +87,7 @@ async def _record_merged(tracked: TrackedPull, pull: ForgePullRequest) -> None:
 
 async def _record_closed(tracked: TrackedPull, reason: str) -> None:
     await tracked.recheck.stop()
-    await tracked.store(state=PullRequestState.CLOSED, reason=reason)
+    await tracked.store(replace(tracked.record, state=PullRequestState.CLOSED), reason)
     if tracked.record.number:
         tracked.report("closed", f"{tracked.name}  {reason}")
     await tracked.branches.clean_up(tracked.record)

@@ -6,15 +6,16 @@ A feedback's reason is an instruction, so it contains only our own words. Logs a
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from claudebench.client.records.pull_request import PullRequestFeedback
+from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord
 from claudebench.work.commit_message import CONTROL_CHARACTER
 from claudebench.work.model import fit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
+    from claudebench.client.generated.types import Task
     from claudebench.work.forge.api.model import CiJob, Forge
     from claudebench.work.forge.pulls.branches import BranchVerdict
 
@@ -23,6 +24,8 @@ LOGS_SHOWN = 3  # the jobs of a matrix mostly fail in the same way
 LOGS_BYTES_MAX = 8_000  # together
 HEADING_BYTES_MAX = 300
 TRIGGER = re.compile(r" \((push|pull_request)\)$")  # Gitea appends it to a job's name
+CI_KEY_PREFIX = "ci/"
+FEEDBACK_AUTHOR = "claudebench"  # as in work/domains/changes/scripts/deliver_feedback.lua
 CI_FAILED = """\
 CI has failed on your pull request. Find the cause in the quoted output, and repair it. Do not weaken tests or CI \
 settings for that. If your change is not the cause, change no file, and explain that in your summary."""
@@ -30,7 +33,7 @@ settings for that. If your change is not the cause, change no file, and explain 
 
 def ci_key(head: str) -> str:
     """Return the feedback key of a commit's CI. A rerun that fails again costs no further round."""
-    return f"ci/{head}"
+    return CI_KEY_PREFIX + head
 
 
 def is_same_job(job: CiJob, other: CiJob) -> bool:
@@ -38,12 +41,13 @@ def is_same_job(job: CiJob, other: CiJob) -> bool:
     return TRIGGER.sub("", job.name) == TRIGGER.sub("", other.name)
 
 
-def asks_only_about_ci(task: Mapping[str, Any]) -> bool:
+def asks_only_about_ci(task: Task, record: PullRequestRecord) -> bool:
     """Return whether a task waits because its agent has changed nothing for a failed CI job."""
-    if task.get("question", {}).get("kind") != "no change":
+    if not task.question or task.question.kind != "no change":
         return False
-    instructions = [comment["text"] for comment in task.get("comments", ()) if comment.get("isInstruction")]
-    return bool(instructions) and instructions[-1].endswith(CI_FAILED)
+    authors = [comment.by for comment in task.comments or () if comment.is_instruction]
+    is_last_instruction_feedback = bool(authors) and authors[-1] == FEEDBACK_AUTHOR
+    return is_last_instruction_feedback and bool(record.delivered) and record.delivered[-1].startswith(CI_KEY_PREFIX)
 
 
 async def describe_failed_jobs(

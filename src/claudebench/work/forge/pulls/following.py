@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from time import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from claudebench.work.model import fit, list_names
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from claudebench.client.generated.types import Task
     from claudebench.client.records.change import LineComment
     from claudebench.work.forge.api.model import CiJob, CiResult, ForgeComment, ForgePullRequest
     from claudebench.work.forge.pulls.reviews import ReviewRemark
@@ -94,7 +95,8 @@ class OpenPullPass:
                 self._obstacle = EMPTIED
 
         # The forge's head can lag behind a push. Recording it would hide a revision that then misses the merge.
-        await tracked.store(head=self._view.trial.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
+        seen = replace(tracked.record, head=self._view.trial.head, ci=ci.state, is_approved=has_approval)
+        await tracked.store(seen, self._obstacle)
         await post_reply(tracked, comments)
         await post_revision_reply(tracked, await self._read_task(record.task_id), comments)
         if self._causes and await self._is_unchanged():
@@ -112,8 +114,8 @@ class OpenPullPass:
         """Accept the unchanged work if the agent has blamed a flaky job, and a rerun has proved it right."""
         tracked = self._tracked
         task = await self._read_task(tracked.record.task_id)
-        if asks_only_about_ci(task):
-            await tracked.server.call("task.answer", id=task["id"], epoch=task["epoch"], accept=True)
+        if asks_only_about_ci(task, tracked.record):
+            await tracked.server.task.answer(task.id, epoch=task.epoch, accept=True)
             await tracked.reload()
             tracked.report("CI passed", "the agent's question needs no answer any more")
 
@@ -209,8 +211,8 @@ class OpenPullPass:
         if description.warnings not in body.replace("\r\n", "\n"):  # a person has edited that part
             self._notes.append(description.warnings)
 
-    async def _read_task(self, task_id: str) -> dict[str, Any]:
-        return dict(await self._tracked.server.call("task.get", id=task_id))
+    async def _read_task(self, task_id: str) -> Task:
+        return await self._tracked.server.task.get(task_id)
 
     def _name_jobs(self, jobs: Sequence[CiJob]) -> str:
         names = [" ".join(self._tracked.mask(job.name).split()) for job in jobs]

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PullRequestState
+from msgspec.structs import replace
+
+from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, OpeningStep, PullRequestState
 from claudebench.work.forge.api.comments import write_comment
 from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.pulls.branches import BranchState
@@ -21,15 +23,18 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.pull_branch.series import PullBranchView
 
 AT_LIMIT = "too many pull requests are open; merge or close one, or raise --max-pull-requests"
-CHECKING = "its branch is being checked on top of the target"
-REPAIRING = "its branch is being repaired, because the target has moved"
-TARGET_FAILS = "the target branch fails the check by itself"
-OPENING = "it is being opened"
+REASONS = {
+    OpeningStep.NONE: "",
+    OpeningStep.CHECKING: "its branch is being checked on top of the target",
+    OpeningStep.REPAIRING: "its branch is being repaired, because the target has moved",
+    OpeningStep.TARGET_FAILS: "the target branch fails the check by itself",
+    OpeningStep.CREATING: "it is being opened",
+}
 
 
 def may_exist(record: PullRequestRecord) -> bool:
     """Return whether the forge has the pull request, or a killed worker may have created it."""
-    return bool(record.number) or record.reason == OPENING
+    return bool(record.number) or record.step is OpeningStep.CREATING
 
 
 def takes_slot(record: PullRequestRecord) -> bool:
@@ -37,7 +42,7 @@ def takes_slot(record: PullRequestRecord) -> bool:
 
     Otherwise, one free slot would have every waiting branch checked and repaired, and again after each merge.
     """
-    return record.is_active and (may_exist(record) or record.reason in {CHECKING, REPAIRING, TARGET_FAILS})
+    return record.is_active and (may_exist(record) or record.step is not OpeningStep.NONE)
 
 
 async def open_when_ready(tracked: TrackedPull, *, has_slot: bool) -> None:
@@ -53,7 +58,7 @@ async def open_when_ready(tracked: TrackedPull, *, has_slot: bool) -> None:
     elif is_cancelled(record):
         await close_unwanted(tracked)
     elif not record.is_ready:
-        await tracked.store(reason=REPAIRING if await _is_being_repaired(tracked) else "")
+        await _enter(tracked, OpeningStep.REPAIRING if await _is_being_repaired(tracked) else OpeningStep.NONE)
     elif not has_slot:
         await tracked.recheck.stop()
         await tracked.report_problem(AT_LIMIT)
@@ -76,13 +81,17 @@ async def close_duplicates(forge: Forge, recorded: Collection[int]) -> None:
             await forge.close_pull_request(pull.number)
 
 
+async def _enter(tracked: TrackedPull, step: OpeningStep) -> None:
+    await tracked.store(tracked.record, REASONS[step], step)
+
+
 async def _is_being_repaired(tracked: TrackedPull) -> bool:
     """Return whether a repair has begun, and can continue without the user."""
     record = tracked.record
-    if record.reason != REPAIRING or record.task_status == "failed":
+    if record.step is not OpeningStep.REPAIRING or record.task_status == "failed":
         return False
-    task = await tracked.server.call("task.get", id=record.task_id)
-    return "question" not in task and not task.get("blocked")
+    task = await tracked.server.task.get(record.task_id)
+    return not task.question and not task.blocked
 
 
 async def _check_and_open(tracked: TrackedPull) -> None:
@@ -100,14 +109,15 @@ async def _check_and_open(tracked: TrackedPull) -> None:
 
     verdict = tracked.recheck.poll(tracked.record, BranchState(trial.head, trial.target))
     if not verdict:
-        await tracked.store(reason=CHECKING)
+        await _enter(tracked, OpeningStep.CHECKING)
     elif verdict.kind in {"passed", "pushed"}:
         await _create(tracked, view)
     elif cause := tracked.read_verdict(verdict):
-        await tracked.store(head=verdict.head, reason=REPAIRING)
+        step = OpeningStep.REPAIRING
+        await tracked.store(replace(tracked.record, head=verdict.head), REASONS[step], step)
         await tracked.send_back([cause])
     elif verdict.kind == "skipped":
-        await tracked.report_problem(TARGET_FAILS)
+        await tracked.report_problem(REASONS[OpeningStep.TARGET_FAILS], OpeningStep.TARGET_FAILS)
     else:
         await tracked.report_problem(f"its branch still does not pass on top of {target}")
 
@@ -121,11 +131,12 @@ async def _create(tracked: TrackedPull, view: PullBranchView) -> None:
         return
     # The agent can change the branch's template, but not the target's.
     body = description.write_body(await read_template(tracked.repository.git, view.trial.target))
-    await tracked.store(reason=OPENING)
+    await _enter(tracked, OpeningStep.CREATING)
     pull = await forge.open_pull_request(branch=record.branch, target=record.target, title=description.title, body=body)
     await _record_opened(tracked, pull)
 
 
 async def _record_opened(tracked: TrackedPull, pull: ForgePullRequest) -> None:
-    await tracked.store(state=PullRequestState.OPEN, number=pull.number, url=pull.url, head=pull.head, reason="")
+    opened = replace(tracked.record, state=PullRequestState.OPEN, number=pull.number, url=pull.url, head=pull.head)
+    await tracked.store(opened, reason="")
     tracked.report("opened", f"{tracked.name}  {pull.title}")

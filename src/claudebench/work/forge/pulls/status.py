@@ -6,7 +6,7 @@ notifies nobody.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,10 +15,10 @@ from claudebench.errors import count_noun
 from claudebench.work.forge.api.comments import find_own, write_comment
 from claudebench.work.forge.issues.questions import public_question_key
 from claudebench.work.forge.markdown import to_markdown
-from claudebench.work.model import is_taken_over
+from claudebench.work.model import is_taken_over, read_result
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     from claudebench.work.forge.api.model import ForgeComment
     from claudebench.work.forge.pulls.tracked import TrackedPull
@@ -37,18 +37,19 @@ async def post_reply(tracked: TrackedPull, comments: Sequence[ForgeComment]) -> 
         await write_comment(tracked.forge, tracked.thread, key, text)
 
 
-async def post_revision_reply(tracked: TrackedPull, task: Mapping[str, Any], comments: Sequence[ForgeComment]) -> None:
+async def post_revision_reply(tracked: TrackedPull, task: Task, comments: Sequence[ForgeComment]) -> None:
     """Post what the agent has answered along with its latest revision, unless that is posted already."""
-    match task.get("result"):
-        case {"reply": str(reply), "commit": str(commit)} if commit.isalnum():
-            key = f"reply/{commit[:12]}"
-            if not find_own(comments, key):
-                text = f"**The agent has revised this.** It replied:\n\n{to_markdown(tracked.mask(reply))}"
-                await write_comment(tracked.forge, tracked.thread, key, text)
+    result = read_result(task)
+    if result.reply is None or not result.commit:
+        return
+    key = f"reply/{result.commit[:12]}"
+    if not find_own(comments, key):
+        text = f"**The agent has revised this.** It replied:\n\n{to_markdown(tracked.mask(result.reply))}"
+        await write_comment(tracked.forge, tracked.thread, key, text)
 
 
 async def update_status(
-    tracked: TrackedPull, task: Mapping[str, Any], comments: Sequence[ForgeComment], notes: Sequence[str]
+    tracked: TrackedPull, task: Task, comments: Sequence[ForgeComment], notes: Sequence[str]
 ) -> None:
     """Bring the status comment up to date. `notes` are further paragraphs. An uneventful pull request gets none."""
     record = tracked.record
@@ -61,16 +62,16 @@ async def update_status(
         await write_comment(tracked.forge, tracked.thread, STATUS_KEY, text)
 
 
-def _describe_progress(tracked: TrackedPull, task: Mapping[str, Any]) -> str:
+def _describe_progress(tracked: TrackedPull, task: Task) -> str:
     # An error or a local question can name paths and secrets, so only the user gets the details.
-    needs_user = f"Whoever runs ClaudeBench can see why with `claudebench task why {task['id']}`."
+    needs_user = f"Whoever runs ClaudeBench can see why with `claudebench task why {task.id}`."
     if is_taken_over(msgspec.convert(task, Task)):
         return "A person has taken this over from the agent."
     if public_question_key(task):
         return "The work waits for an answer to the question in this conversation."
-    if "question" in task or task.get("blocked"):
+    if task.question or task.blocked:
         return f"The work is paused. {needs_user}"
-    if task["status"] == "failed":
+    if task.status == "failed":
         return f"The agent has failed to revise this. {needs_user}"
     if tracked.record.is_ready:
         return f"The agent has finished. The latest commit is {tracked.record.head[:12]}."

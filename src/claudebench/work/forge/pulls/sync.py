@@ -9,11 +9,12 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from claudebench.client.records.pull_request import OpeningStep
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized
 from claudebench.work.forge.api.model import ForgeError
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.pulls.following import follow_pull_request
-from claudebench.work.forge.pulls.opening import OPENING, close_duplicates, may_exist, open_when_ready, takes_slot
+from claudebench.work.forge.pulls.opening import close_duplicates, may_exist, open_when_ready, takes_slot
 from claudebench.work.forge.pulls.rechecks import BranchRecheck
 from claudebench.work.forge.pulls.tracked import TrackedPull
 from claudebench.work.git.command import GitError
@@ -110,7 +111,7 @@ class PullRequestSync:
         except PROBLEMS as error:
             if isinstance(error, ForgeError) and error.is_temporary:
                 await self._forge.check_access()  # raises in an outage, but not if only this pull request fails
-                if tracked.record.reason == OPENING:  # it may have been created, which the record must keep showing
+                if tracked.record.step is OpeningStep.CREATING:  # the record must keep showing that it may exist
                     tracked.show_problem(str(error))
                     return
             await tracked.report_problem(str(error))

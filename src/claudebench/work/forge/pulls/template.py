@@ -99,9 +99,9 @@ def _remove_advice(template: str) -> str:
 
 def _disclose_agent(template: str, agent: str) -> str:
     """Answer the questions about the use of AI. Leaving them open would deny it."""
-    if agent in {"", "the user"}:
+    if not agent:
         return template
-    program, _, model = agent.removeprefix("the user, after ").partition(":")
+    program, _, model = agent.partition(":")
     answers = {"Agent:": program, "Model:": model}
     lines = []
     for line in AI_DISCLOSURE.sub("[x]", template).split("\n"):

@@ -6,11 +6,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
-from claudebench.client.records.change import ChangeRecord, CodeChange
-from claudebench.client.records.pull_request import AUTOMATIC_ROUNDS_MAX
+from claudebench.client.records.change import CodeChange
+from claudebench.client.records.pull_request import AUTOMATIC_ROUNDS_MAX, OpeningStep
 from claudebench.errors import NotFound, Stale
 from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.pulls.description import DescribedChange, describe_changes
@@ -89,15 +88,15 @@ class TrackedPull:
             self.last_problem = problem
             self.report("waits", problem)
 
-    async def report_problem(self, problem: str) -> None:
+    async def report_problem(self, problem: str, step: OpeningStep = OpeningStep.NONE) -> None:
         """Show a problem once, and store it for `task why`."""
         self.show_problem(problem)
         with suppress(Stale, NotFound):
-            await self.store(reason=self.mask(problem))
+            await self.store(self.record, self.mask(problem), step)
 
-    async def store(self, **fields: object) -> None:
-        """Change fields of the server's record. Raise `Stale` if it has changed since it was read."""
-        seen = replace(self.record, **fields)
+    async def store(self, seen: PullRequestRecord, reason: str, step: OpeningStep = OpeningStep.NONE) -> None:
+        """Store a changed copy of `record`, and what it waits for. Raise `Stale` if the server's has changed."""
+        seen = replace(seen, reason=reason, step=step)
         if seen != self.record:
             self.record = await self.records.record(seen)
 
@@ -113,8 +112,8 @@ class TrackedPull:
         first_task, first_change = next(iter(changes.items()))
         title = first_change.subject
         if len(changes) > 1 and first_task != self.record.task_id:  # no part's subject describes the whole task
-            task = await self.server.call("task.get", id=self.record.task_id)
-            title = self.mask(task["text"]).partition("\n")[0]
+            task = await self.server.task.get(self.record.task_id)
+            title = self.mask(task.text).partition("\n")[0]
         return describe_changes(title, list(changes.values()), self.issue.reference if self.issue else "")
 
     def read_verdict(self, verdict: BranchVerdict | None) -> RoundCause | None:
@@ -136,7 +135,7 @@ class TrackedPull:
             action = f"back with {agent}"
             if result == "asked":
                 action = f"needs you after {AUTOMATIC_ROUNDS_MAX} rounds"
-            elif "question" in await self.server.call("task.get", id=self.record.task_id):
+            elif (await self.server.task.get(self.record.task_id)).question:
                 action = f"added to {self.record.task_id}, which still needs you"
             for cause in causes:
                 self.report(cause.event, f"{action}: {cause.detail}" if cause.detail else action)
@@ -147,8 +146,7 @@ class TrackedPull:
         self.record = await self.records.find(self.record.series) or self.record
 
     async def _read_agent(self) -> str:
-        page = await self.server.call("change.list", ids=[self.record.task_id], details=True)
-        for change in msgspec.convert(page["changes"], list[ChangeRecord]):
-            if change.details and change.details.agent and not change.details.agent.startswith("the user"):
-                return change.details.agent
+        details = await self.series.records.read_details(self.record.task_id)
+        if details and details.agent and not details.is_from_user:
+            return details.agent
         return "an agent"

@@ -58,7 +58,7 @@ class PullRequestRecords:
     async def record(
         self, seen: PullRequestRecord, *, merged_into: str = "", merged_revisions: Mapping[str, int] | None = None
     ) -> PullRequestRecord:
-        """Store a record's `state`, `reason`, `number`, `url`, `head`, `ci` and `is_approved`, and return the new one.
+        """Store the fields that `pull_request.record` has, and return the new record.
 
         A merge needs `merged_revisions`: for each change id, the latest revision that the merged head has.
 
@@ -70,6 +70,7 @@ class PullRequestRecords:
             seen.version,
             seen.state,
             reason=fit(seen.reason, FEEDBACK_BYTES_MAX),
+            step=seen.step,
             number=seen.number,
             url=seen.url,
             head=seen.head,

@@ -88,7 +88,9 @@ class PrivateRepository:
         result = await files.run_shell(script, environment, self.timeout_s, self.on_output, self._list_mounts(hook))
         exit_code = self._read(EXIT_CODE_FILE)
         was_killed = result.timed_out or not exit_code.isdecimal() or int(exit_code) in SIGNAL_EXIT_CODES
-        return CommitHookRun(msgspec.structs.replace(result, command=hook.title), self._read(MESSAGE_FILE), was_killed)
+        return CommitHookRun(
+            msgspec.structs.replace(result, command=hook.title, is_hook=True), self._read(MESSAGE_FILE), was_killed
+        )
 
     @property
     def _git_dir(self) -> Path:

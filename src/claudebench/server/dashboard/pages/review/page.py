@@ -99,7 +99,7 @@ class OpenChange:
         change = self.entry.item.change
         if not change or not self.why or not self.entry.record.awaits_revision:
             return False
-        has_agent = split_agent(change.agent).agent in AGENT_ALIASES
+        has_agent = not change.is_from_user and split_agent(change.agent).agent in AGENT_ALIASES
         return has_agent and self.series.has_executor and self.why.reason in NO_WORKER_REASONS
 
 

@@ -4,7 +4,7 @@
 -- uses  presence sweep transitions ownership agent_sessions refuse event attempts instructions
 -- uses  changes reopening split_tasks pull_requests
 -- KEYS  task asking
--- ARGV  given_ms actor meta n instance epoch text kind
+-- ARGV  given_ms actor meta n instance epoch text kind is_private
 -- `text` is a JSON string. Returns {position, n, doc, row, result, error, text, metadata}.
 
 -- Completes a task whose agent has answered a review without a change. The reviewer reads that, instead of the user.
@@ -42,7 +42,8 @@ local c = p and p.accepts_no_change and change_of(t)
 if c and has_work_to_keep(t, c) then return {reply_to_review(t, c, p), t.n, unpack(stored(n))} end
 
 local by = t.status == 'in_progress' and reader_of(t) or t.owner
-local question = string.format('{"at":%d,"kind":"%s","by":"%s","text":', now_ms, kind, by) .. text .. '}'
+local privacy = is_private == '1' and '"private":true,' or ''
+local question = string.format('{"at":%d,"kind":"%s","by":"%s",%s"text":', now_ms, kind, by, privacy) .. text .. '}'
 if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
 t.options.is_asking = true
 free_task(t)

@@ -24,7 +24,7 @@ c.findings = nil
 c.updated_ms = now_ms
 save_change(c)
 if not is_taken_over(t) then
-  local undecided = open_drop_questions(t)
-  if undecided == '' then resume_asking_task(t) else suspend(t, 'question', 'claudebench', undecided) end
+  local undecided, facts = open_drop_questions(t)
+  if undecided == '' then resume_asking_task(t) else suspend(t, 'question', 'claudebench', undecided, facts) end
 end
 return {emit_change(c, 'allowed', c.revision), cmsgpack.pack(c)}

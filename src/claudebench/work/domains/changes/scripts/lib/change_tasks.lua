@@ -30,8 +30,11 @@ local function unfinished_dependents(t)
 end
 
 -- Makes a task without a holder wait for the user. The question replaces an earlier one.
-local function suspend(t, kind, author, text)
-  local question = cjson.encode({at = now_ms, kind = kind, by = author, text = text})
+-- `facts` has further fields of the question, if any.
+local function suspend(t, kind, author, text, facts)
+  facts = facts or {}
+  local question = cjson.encode({at = now_ms, kind = kind, by = author, text = text, dropped = facts.dropped,
+    private = facts.private})
   remove_ready(t)
   t.options.is_asking = true
   free_task(t)
@@ -40,28 +43,44 @@ local function suspend(t, kind, author, text)
   emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}')
 end
 
+local function describe_drop(dropped)
+  return string.format('This task builds on t-%d, whose change was dropped. ' ..
+    'Answer to let it continue without t-%d, or cancel it.', dropped, dropped)
+end
+
+-- Returns the numbers of the dropped tasks that a stored question is about, newest first.
+local function dropped_tasks_in(question)
+  local numbers = question.dropped or {}
+  if #numbers == 0 and question.by == 'claudebench' then -- builds before 0.9.0 stored only the sentence
+    for number in string.gmatch(question.text, 'This task builds on t%-(%d+), ') do
+      numbers[#numbers + 1] = tonumber(number)
+    end
+  end
+  return numbers
+end
+
 -- Suspends an unfinished task until the user decides whether it continues without the task number `dropped`.
 local function ask_about_drop(t, dropped)
   if t.options.needs_approval then return end -- the user has yet to decide about the whole task
   release_if_held(t, 'dependency dropped')
-  local text = string.format('This task builds on t-%d, whose change was dropped. ' ..
-    'Answer to let it continue without t-%d, or cancel it.', dropped, dropped)
+  local text = describe_drop(dropped)
+  local facts = {dropped = {}}
   add_comment(t.n, 'claudebench', cjson.encode(text), true)
   if t.options.is_asking then -- the earlier question still needs its answer
-    text = text .. '\n\n' .. cjson.decode(redis.call('HGET', k_task(t.n), 'result')).text
+    local earlier = cjson.decode(redis.call('HGET', k_task(t.n), 'result'))
+    text = text .. '\n\n' .. earlier.text
+    facts = {dropped = dropped_tasks_in(earlier), private = earlier.private}
   end
-  suspend(t, is_taken_over(t) and 'taken over' or 'question', 'claudebench', text)
+  table.insert(facts.dropped, 1, dropped)
+  suspend(t, is_taken_over(t) and 'taken over' or 'question', 'claudebench', text, facts)
 end
 
--- Returns the paragraphs that `ask_about_drop` has put into a task's open question, or ''.
+-- Returns the part of an asking task's question that is about drops, or '', and its facts for `suspend`.
 local function open_drop_questions(t)
-  local question = cjson.decode(redis.call('HGET', k_task(t.n), 'result'))
-  if question.by ~= 'claudebench' then return '' end
+  local dropped = dropped_tasks_in(cjson.decode(redis.call('HGET', k_task(t.n), 'result')))
   local paragraphs = {}
-  for paragraph in string.gmatch(question.text, 'This task builds on t%-%d+, [^\n]*') do
-    paragraphs[#paragraphs + 1] = paragraph
-  end
-  return table.concat(paragraphs, '\n\n')
+  for at, number in ipairs(dropped) do paragraphs[at] = describe_drop(number) end
+  return table.concat(paragraphs, '\n\n'), {dropped = dropped}
 end
 
 -- Makes the uncompleted parts of `parent`, and their parts, wait for task t.

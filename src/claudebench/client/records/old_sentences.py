@@ -1,0 +1,26 @@
+"""Sentences by which builds before 0.9.0 recognised a state. Records that they have written have no other sign of it.
+
+These are copies for reading old records. Never reword them, and never show them.
+"""
+
+from __future__ import annotations
+
+import re
+
+OPENING_STEPS = {
+    "its branch is being checked on top of the target": "checking",
+    "its branch is being repaired, because the target has moved": "repairing",
+    "the target branch fails the check by itself": "target_fails",
+    "it is being opened": "creating",
+}
+"""The `OpeningStep` of a pull request, by its reason."""
+HOOK_TITLES = ("pre-commit hook (", "commit-msg hook (")
+"""The starts of a `CheckResult.command` that is a commit hook."""
+USER_AS_AUTHOR = re.compile(r"the user(?:, after (?P<agent>.*))?", re.DOTALL)
+"""A `CodeChange.agent` after a takeover."""
+PRIVATE_QUESTION = re.compile(
+    r"claudebench (review allow|task takeover)|Nobody approved this call|The change cannot be pushed without you\."
+)
+"""A part of a question that must not be shown on a forge."""
+OPEN_QUESTION_END = "_The next comment by somebody with write access goes to the agent as the answer._"
+"""The last line of a comment on a forge whose question has no answer yet."""
