@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from claudebench.base.machine.forge_tokens import read_withheld
+from claudebench.base.machine.git import git_environment
 from claudebench.cli import output
 from claudebench.cli.caller import worktree_prefix
 from claudebench.cli.review.steps import ReviewProgress, announce_sandbox
@@ -27,7 +28,6 @@ from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import FailTask
 from claudebench.client.worker.outcome import log
 from claudebench.errors import Conflict, SettingsError, count_noun
-from claudebench.work.git import command as git
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import WorkerMetadata, is_taken_over, list_names, quote_output, read_metadata
@@ -156,7 +156,7 @@ class TerminalTakeover:
             if takeover.worktree.files.sandbox:
                 output.print_note(UNCONFINED_SHELL)
                 # With the worktree's PATH, the shell's start files and prompt would run the agent's programs.
-                environment = git.environment() | git.absolute_search_paths()
+                environment = git_environment()
             output.print_note("Opening a shell there. Type `exit` when you are done.")
             _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, environment | read_withheld())
         _print_files(self._save_work(takeover))

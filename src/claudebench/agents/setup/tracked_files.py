@@ -6,6 +6,8 @@ import os
 import subprocess
 from pathlib import Path
 
+from claudebench.base.machine.git import run_git
+
 BARE_REPOSITORIES = (".*", "*.git", "dotfiles", ".local/share/yadm/*", ".config/vcsh/repo.d/*")
 """Where people keep a repository whose work tree is their home."""
 GIT_TIMEOUT_S = 10
@@ -29,10 +31,9 @@ def find_tracking_repository(path: Path) -> Path | None:
 
 def _git(folder: Path, *arguments: str) -> int | None:
     """Run git in `folder`, and return its exit code, or None if it cannot be started or times out."""
-    command = ("git", "-C", str(folder), "-c", "core.fsmonitor=false", *arguments)
     variables = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
     try:
-        process = subprocess.run(command, env=variables, capture_output=True, timeout=GIT_TIMEOUT_S, check=False)  # noqa: S603
+        process = run_git(folder, *arguments, env=variables, timeout_s=GIT_TIMEOUT_S)
     except (OSError, subprocess.TimeoutExpired):
         return None
     return process.returncode

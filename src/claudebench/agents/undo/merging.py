@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from claudebench.agents.undo.versions import ABSENT, UNSAVED, FileVersion
+from claudebench.base.machine.git import run_git
 
 if TYPE_CHECKING:
     from claudebench.agents.undo.journal import Journal, SavedChange
@@ -57,10 +58,9 @@ def _merge(journal: Journal, current: FileVersion, base: FileVersion, other: Fil
     with suppress(OSError, subprocess.SubprocessError), TemporaryDirectory(dir=journal.folder) as folder:
         for name, text in texts.items():
             Path(folder, name).write_bytes(text or b"")
-        command = ("git", "merge-file", "--stdout", "current", "base", "other")
-        merged = subprocess.run(  # noqa: S603 - a fixed command
-            command, cwd=folder, env=environment, capture_output=True, check=True, timeout=MERGE_WITHIN_S
-        )
+        arguments = ("merge-file", "--stdout", "current", "base", "other")
+        merged = run_git(folder, *arguments, env=environment, timeout_s=MERGE_WITHIN_S)
+        merged.check_returncode()
         return journal.save(merged.stdout)
     return b""
 

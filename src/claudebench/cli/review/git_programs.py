@@ -10,6 +10,7 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+from claudebench.base.machine.git import run_git
 from claudebench.cli import output
 from claudebench.errors import SettingsError
 
@@ -68,9 +69,9 @@ def _run_in_foreground(command: str, stdin: bytes | None, environment: dict[str,
 
 
 def _read_git(*arguments: str) -> str:
-    """Return git's output, or '' if it fails. Unlike `Git`, this keeps all the user's variables and settings."""
+    """Return git's output, or '' if it fails. It gets all the user's variables, which choose the programs."""
     try:
-        process = subprocess.run(["git", *arguments], capture_output=True, check=False)  # noqa: S603, S607
+        process = run_git(".", *arguments, env=os.environ)
     except OSError:
         return ""
     return os.fsdecode(process.stdout).strip()

@@ -8,27 +8,17 @@ import signal
 from asyncio.subprocess import PIPE
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.forge_tokens import read_tokens
+from claudebench.base.machine.git import git_command, git_environment
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Collection, Mapping
     from pathlib import Path
 
-GIT_VARIABLES = frozenset({
-    "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR", "GIT_OBJECT_DIRECTORY", "GIT_PREFIX",
-    "GIT_ALTERNATE_OBJECT_DIRECTORIES", "GIT_NAMESPACE",
-})  # fmt: skip
-"""Variables that bind git to another repository or index. The hooks and aliases of git set them."""
-SETTINGS = (
-    "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false", "-c", "submodule.recurse=false",
-    "-c", "core.useReplaceRefs=false", "-c", "core.logAllRefUpdates=true",
-)  # fmt: skip
-"""With these, git runs no hook, enters no submodule, ignores `git replace`, and logs the former tips of branches."""
 REMOTE_COMMANDS = frozenset({"fetch", "push", "ls-remote", "lfs"})
 """These receive a withheld forge token, because a credential helper such as `gh auth git-credential` can need it."""
-SEARCH_PATHS = frozenset({"PATH", "LD_LIBRARY_PATH", "PYTHONPATH"})
 OWN_IDENTITY = {
     "GIT_AUTHOR_NAME": "ClaudeBench",
     "GIT_AUTHOR_EMAIL": "claudebench@localhost",
@@ -45,6 +35,21 @@ class GitError(Exception):
     def __init__(self, message: str, output: str = "") -> None:
         super().__init__(message)
         self.output = output
+
+
+class ChangedEntry(NamedTuple):
+    """A file in git's raw diff format. On a side where the file is absent, its mode and object consist of zeros.
+
+    `status` starts with a letter of `--diff-filter`, such as `D`. The paths differ only for `R`, a rename.
+    """
+
+    old_mode: str
+    mode: str
+    old_object: str
+    object: str
+    status: str
+    old_path: str
+    path: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +122,7 @@ class Git:
     async def _spawn(
         self, arguments: tuple[str, ...], env: Mapping[str, str] | None, bytes_max: int
     ) -> asyncio.subprocess.Process:
-        command = ["git", "-C", str(self.directory), *SETTINGS, *self.options, *arguments]
+        command = git_command(self.directory, *self.options, *arguments)
         if bytes_max:
             command = ["/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh", *command]
         tokens = read_tokens() if arguments[0] in REMOTE_COMMANDS else {}
@@ -126,7 +131,7 @@ class Git:
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
-            env={**environment(), **absolute_search_paths(), **tokens, **(env or {})},
+            env={**git_environment(), **tokens, **(env or {})},
             pass_fds=self.locks,
             start_new_session=True,
         )
@@ -141,10 +146,30 @@ class Git:
         replies = await self.run("cat-file", "--batch-check=%(objectname)", stdin=requests)
         return ["" if " " in reply else reply for reply in replies.split("\n") if reply]  # `NAME missing`
 
-    async def changed_paths(self, old: str, new: str) -> list[str]:
-        """Return the files that differ between two commits or trees."""
-        output = await self.run("diff-tree", "-r", "-z", "--name-only", old, new, "--")
+    async def changed_paths(self, old: str, new: str, status: str = "ADMT") -> list[str]:
+        """Return the files that differ between two commits or trees. `status` has letters of `--diff-filter`."""
+        output = await self.run("diff-tree", "-r", "-z", "--name-only", f"--diff-filter={status}", old, new, "--")
         return output.split("\0")[:-1]
+
+    async def changed_entries(self, old: str, new: str, *options: str) -> list[ChangedEntry]:
+        """Return the files that differ between two commits or trees, with their modes and objects."""
+        return parse_raw_diff(await self.run("diff-tree", "-r", "-z", *options, old, new, "--"))
+
+    async def read_blob(self, name: str, bytes_max: int) -> str:
+        """Return the start of a file such as `HEAD:README.md`, or '' if there is none."""
+        return await self.run("cat-file", "blob", name, bytes_max=bytes_max)
+
+    async def read_setting(self, key: str, *options: str) -> str:
+        """Return the value of a key in the configuration, or '' if it has none."""
+        return await self.run("config", *options, "--get", key, codes=(0, 1))
+
+    async def set_ref(self, ref: str, commit: str, *options: str, old: str | None = None) -> None:
+        """Point a ref at a commit. With `old`, fail unless the ref is there, or is absent if `old` is ''."""
+        await self.run("update-ref", *options, ref, commit, *([] if old is None else [old]))
+
+    async def delete_ref(self, ref: str, *, old: str | None = None) -> None:
+        """Delete a ref. With `old`, fail unless the ref is there."""
+        await self.run("update-ref", "-d", ref, *([] if old is None else [old]))
 
     async def is_ahead(self, commit: str, *others: str) -> bool:
         """Return whether the history of `commit` has a commit that none of the `others` has."""
@@ -156,22 +181,23 @@ class Git:
         return await self.run("commit-tree", "--no-gpg-sign", *options, "-m", message, tree, env=OWN_IDENTITY)
 
 
+def parse_raw_diff(output: str) -> list[ChangedEntry]:
+    """Parse the output of a diff command with `--raw -z`."""
+    fields = iter(output.split("\0")[:-1])
+    entries = []
+    for description in fields:
+        old_mode, mode, old_object, object_, status = description.removeprefix(":").split()
+        old_path = next(fields)
+        path = next(fields) if status.startswith("R") else old_path
+        entries.append(ChangedEntry(old_mode, mode, old_object, object_, status, old_path, path))
+    return entries
+
+
 def _summarise_errors(stderr: bytes) -> str:
     """Return the end of git's error output as one line, without its hints."""
     lines = [line.strip() for line in stderr.decode(errors="replace").splitlines() if not line.startswith("hint:")]
     message = " ".join(line for line in lines if line)
     return message[-ERROR_CHARACTERS_MAX:] or "it printed nothing"
-
-
-def environment() -> dict[str, str]:
-    """Return the environment without the variables that bind git to another worktree."""
-    return {name: value for name, value in os.environ.items() if name not in GIT_VARIABLES}
-
-
-def absolute_search_paths() -> dict[str, str]:
-    """Return the search paths without empty and relative entries, which find an agent's code in its worktree."""
-    names = SEARCH_PATHS.intersection(os.environ)
-    return {name: ":".join(filter(os.path.isabs, os.environ[name].split(":"))) for name in names}
 
 
 def format_setting(key: str, value: str) -> str:

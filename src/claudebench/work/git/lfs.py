@@ -27,7 +27,7 @@ def read_pointer(content: bytes) -> str:
 async def find_storage(git: Git) -> Path:
     """Return the directory in which git-lfs keeps a repository's data."""
     common_dir = await git.run("rev-parse", "--path-format=absolute", "--git-common-dir")
-    return Path(common_dir, await git.run("config", "--default=lfs", "--get", "lfs.storage"))
+    return Path(common_dir, await git.read_setting("lfs.storage", "--default=lfs"))
 
 
 def object_path(storage: Path, object_id: str) -> Path:

@@ -7,11 +7,10 @@ committed link is the repository's choice, and can lead to any of the user's fil
 from __future__ import annotations
 
 import os
-import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.work.git.command import SETTINGS, environment
+from claudebench.base.machine.git import run_git
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -51,6 +50,5 @@ def _is_users_own(link: Path, checkout: Path) -> bool:
     name = link.relative_to(checkout)
     if name.parts[0] == ".git":  # no commit can have this folder
         return True
-    command = ("git", *SETTINGS, "--literal-pathspecs", "ls-files", "--others", "--", name)
-    untracked = subprocess.run(command, cwd=checkout, env=environment(), capture_output=True, check=False)  # noqa: S603
+    untracked = run_git(checkout, "--literal-pathspecs", "ls-files", "--others", "--", str(name))
     return bool(untracked.stdout)

@@ -203,7 +203,7 @@ class LandingRefs:
             else:
                 await self.require_not_checked_out()
                 async with self._writing():
-                    await self._git.run("update-ref", "-m", "claudebench: rebuild", LOCAL_LANDED_REF, new, old)
+                    await self._git.set_ref(LOCAL_LANDED_REF, new, "-m", "claudebench: rebuild", old=old)
         except (GitError, MergeQueuePaused):
             tip = (await self.read()).published
             if tip == old:  # nobody else moved the branch, so the error has another cause
@@ -216,7 +216,7 @@ class LandingRefs:
     async def save(self, branch: str, commit: str, *, push: bool) -> None:
         """Put a change that leaves the series on a branch, here and, with `push`, on the remote."""
         async with self._writing(f"refs/heads/{branch}"):
-            await self._git.run("update-ref", f"refs/heads/{branch}", commit)
+            await self._git.set_ref(f"refs/heads/{branch}", commit)
         if push:
             await self._push(branch, commit, "--force")
 
@@ -225,7 +225,7 @@ class LandingRefs:
         async with self._writing(f"refs/heads/{branch}"):
             if await self._git.resolve(f"refs/heads/{branch}"):
                 return False
-            await self._git.run("update-ref", f"refs/heads/{branch}", commit)
+            await self._git.set_ref(f"refs/heads/{branch}", commit)
         return True
 
     async def back_up(self, commit: str, cause: str) -> None:
@@ -246,7 +246,7 @@ class LandingRefs:
         ref = f"refs/heads/{branch}"
         if not await self._find_checkout(ref):
             with suppress(GitError):
-                await self._git.run("update-ref", "-d", ref, commit)
+                await self._git.delete_ref(ref, old=commit)
         if self._remote:
             with suppress(MergeQueuePaused):
                 await self._push(branch, "", f"--force-with-lease={ref}:{commit}")
@@ -329,7 +329,7 @@ class LandingRefs:
         """Move the local landing branch to the remote's tip, unless the user has checked it out."""
         # The reflog has every tip that the remote had. Any other commit of the local branch was never pushed.
         async with self._writing():
-            await self._git.run("update-ref", "--create-reflog", SEEN_REF, tip)
+            await self._git.set_ref(SEEN_REF, tip, "--create-reflog")
         copy = await self._git.resolve(LOCAL_LANDED_REF)
         if copy == tip or await self._find_checkout(LOCAL_LANDED_REF):
             return
@@ -337,7 +337,8 @@ class LandingRefs:
         if copy and copy not in seen.split() and await self._git.is_ahead(copy, tip, self.target_ref):
             await self.back_up(copy, f"Your {LANDED} had commits that {self._remote} lacks")
         async with self._writing():
-            await self._git.run("update-ref", LOCAL_LANDED_REF, tip, copy, codes=(0, 128))  # another reader was faster
+            with suppress(GitError):  # another reader was faster
+                await self._git.set_ref(LOCAL_LANDED_REF, tip, old=copy)
 
     async def _find_checkout(self, ref: str) -> str:
         """Return the path of the worktree in which a branch is checked out, or ''."""

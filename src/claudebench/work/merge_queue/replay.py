@@ -116,9 +116,7 @@ class Replayer:
 
     async def list_paths(self, old: str, new: str, status: str = "ADMT") -> set[str]:
         """Return the paths that differ between two trees. `status` has letters of git's `--diff-filter`."""
-        options = ("-r", "-z", "--name-only", "--no-renames", f"--diff-filter={status}")
-        output = await self._git.run("diff-tree", *options, old, new, "--")
-        return set(output.split("\0")) - {""}
+        return set(await self._git.changed_paths(old, new, status))
 
     async def write(self, base: str, steps: Sequence[ReplayStep]) -> list[SeriesCommit]:
         """Write one commit for each step. An unchanged prefix keeps its commits, and so its signatures."""
@@ -153,7 +151,7 @@ class Committer(NamedTuple):
     async def read(cls, git: Git) -> Committer:
         """Return a committer with the repository's current configuration."""
         sign_setting, identity = await asyncio.gather(
-            git.run("config", "--type=bool", "commit.gpgSign", codes=(0, 1)),
+            git.read_setting("commit.gpgSign", "--type=bool"),
             git.run("var", "GIT_AUTHOR_IDENT", codes=(0, 128)),
         )
         return cls(git, must_sign=sign_setting == "true", has_identity=bool(identity))

@@ -281,9 +281,8 @@ class SeriesReader:
         if not copies:
             return False
         unknown_paths = await read_paths(self._git, copies) - await read_paths(self._git, facts.commits)
-        options = ("-r", "-z", "--name-only", "--diff-filter=A")
-        added = await self._git.run("diff-tree", *options, base, facts.tips.target, "--")
-        return not unknown_paths.isdisjoint(added.split("\0")[:-1])
+        added = await self._git.changed_paths(base, facts.tips.target, status="A")
+        return not unknown_paths.isdisjoint(added)
 
     async def _find_merged_revision(self, change: SeriesChange, facts: BranchFacts) -> int:
         """Return the latest revision of a change that the target has, or 0."""

@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote
 
+from claudebench.base.machine.git import environment
 from claudebench.errors import SettingsError
-from claudebench.work.git.command import Git, GitError, environment
+from claudebench.work.git.command import Git, GitError
 from claudebench.work.git.links import passes_committed_link
 
 GIT_VERSION_MIN = (2, 38)  # for `merge-tree --write-tree`

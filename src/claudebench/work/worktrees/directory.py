@@ -285,7 +285,7 @@ class WorktreeDirectory:
             if not self._is_on_branch():
                 await self.git.run("symbolic-ref", "HEAD", f"refs/heads/{self.branch}")
         else:
-            await self.git.run("update-ref", "--no-deref", "HEAD", commit)
+            await self.git.set_ref("HEAD", commit, "--no-deref")
         for pattern in UNFINISHED:
             for state_file in list(self.git_dir.glob(pattern)):
                 erase(state_file)

@@ -23,7 +23,7 @@ from claudebench.base.machine.file_locks import try_to_lock, unlock
 from claudebench.base.machine.files import erase, exists_inside, read_small
 from claudebench.client.records.change import CheckResult, change_id_of
 from claudebench.client.worker.job import FailTask
-from claudebench.work.git.command import GitError
+from claudebench.work.git.command import ChangedEntry, GitError, parse_raw_diff
 from claudebench.work.git.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, RoundState, Snapshot, WorktreeLocation
 from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
@@ -61,16 +61,6 @@ SANDBOX_SWITCHED_OFF = b"[ClaudeBench: this task began in the sandbox. Its files
 WAITS_FOR_ERASER = b"[ClaudeBench: waiting until earlier worktrees are deleted, so that the disk does not fill up]\n"
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
-
-
-class StagedChange(NamedTuple):
-    """One file in the raw output of `git diff-index`. `status` is `D` if the file is deleted."""
-
-    old_mode: str
-    new_mode: str
-    old_object: str
-    new_object: str
-    status: str
 
 
 class StoredWorktree(NamedTuple):
@@ -489,7 +479,7 @@ class Worktree:
         Also record which submodules the agent has changed. Return whether the index still differs from `base`.
         """
         changes = await self._staged_changes(base)
-        repositories = [path for path, change in changes.items() if change.new_mode == SUBMODULE]
+        repositories = [path for path, change in changes.items() if change.mode == SUBMODULE]
         self._changed_submodules = [
             path for path in repositories if changes[path].old_mode == SUBMODULE or ".gitmodules" in changes
         ]
@@ -502,14 +492,10 @@ class Worktree:
         await self._update_index("--index-info", old_entries)
         return len(changes) > len(foreign)
 
-    async def _staged_changes(self, base: str) -> dict[str, StagedChange]:
+    async def _staged_changes(self, base: str) -> dict[str, ChangedEntry]:
         """Return the differences between `base` and the index, by path."""
         output = await self._git.run("diff-index", "--cached", "--ignore-submodules=none", "-z", base)
-        fields = output.split("\0")  # descriptions and paths alternate
-        return {
-            path: StagedChange(*description.removeprefix(":").split())
-            for description, path in zip(fields[::2], fields[1::2], strict=False)
-        }
+        return {entry.path: entry for entry in parse_raw_diff(output)}
 
     def _foreign_files(self, paths: list[str]) -> set[str]:
         """Return the paths that are not the agent's work: included files (possibly secrets), caches, setup output."""
@@ -540,7 +526,7 @@ class Worktree:
     async def _back_up(self, commit: str) -> None:
         """Create a branch for a commit that would otherwise become unreachable."""
         branch = f"{self.branch}-kept-{commit[:8]}"
-        await self._git.run("update-ref", f"refs/heads/{branch}", commit)
+        await self._git.set_ref(f"refs/heads/{branch}", commit)
         self.backups.append(branch)
 
 

@@ -113,7 +113,7 @@ async def _list_repositories(git: Git, remote: str) -> list[ForgeRepository]:
     try:
         # `insteadOf` can expand an abbreviation into the forge's URL, or replace that URL with a mirror's.
         expanded = await git.run("ls-remote", "--get-url", "--", remote)
-        configured = await git.run("config", "--get", f"remote.{remote}.url", codes=(0, 1))
+        configured = await git.read_setting(f"remote.{remote}.url")
     except GitError:
         return []
     repositories = []

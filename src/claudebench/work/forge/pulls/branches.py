@@ -57,7 +57,7 @@ async def find_remote(git: Git, project: Project) -> str:
     """Return the remote that has the pull requests: the project's, or the target's upstream, or `origin`."""
     if project.remote:
         return project.remote
-    upstream = await git.run("config", "--get", f"branch.{project.target}.remote", codes=(0, 1))
+    upstream = await git.read_setting(f"branch.{project.target}.remote")
     return "origin" if upstream in {"", "."} else upstream
 
 

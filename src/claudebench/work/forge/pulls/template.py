@@ -69,7 +69,7 @@ async def read_template(git: Git, commit: str) -> str:
         candidates += choices
     for path in candidates:
         if path in blobs:
-            return to_utf8(await git.run("cat-file", "blob", blobs[path], bytes_max=TEMPLATE_BYTES_MAX))
+            return to_utf8(await git.read_blob(blobs[path], TEMPLATE_BYTES_MAX))
     return ""
 
 

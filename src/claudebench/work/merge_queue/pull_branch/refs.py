@@ -65,7 +65,7 @@ class PullBranchRefs(LandingRefs):
             with suppress(MergeQueuePaused):  # the host has deleted it, or it has later commits
                 await self._push(self.branch, "", f"--force-with-lease=refs/heads/{self.branch}:{merged_head}")
         async with self._writing():
-            await self._git.run("update-ref", "-d", self._landed_ref)
+            await self._git.delete_ref(self._landed_ref)
         shutil.rmtree(self.turn_folder.parent, ignore_errors=True)
 
     async def _update_copy(self, tip: str) -> None:

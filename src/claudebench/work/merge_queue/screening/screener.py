@@ -104,31 +104,24 @@ class ChangeScreener:
         self, base: str, commit: str, is_ci_file: Callable[[str], bool], allowed: Iterable[ScreeningFinding]
     ) -> list[ScreeningFinding]:
         """Return a finding for each changed CI file, unless the user has allowed exactly its mode and content."""
-        output = await self._git.run("diff-tree", "-r", "-z", "--ignore-submodules=none", base, commit, "--")
-        fields = output.split("\0")  # descriptions and paths alternate
-        findings = []
-        for description, path in zip(fields[::2], fields[1::2], strict=False):
-            _, mode, _, blob, _ = description.split()
-            if is_ci_file(path):
-                findings.append(self._describe(path, 0, "a change to your CI", f"{mode} {blob}"))
+        findings = [
+            self._describe(entry.path, 0, "a change to your CI", f"{entry.mode} {entry.object}")
+            for entry in await self._git.changed_entries(base, commit, "--ignore-submodules=none")
+            if is_ci_file(entry.path)
+        ]
         fingerprints = {finding.fingerprint for finding in allowed}
         return [finding for finding in _limit(findings) if finding.fingerprint not in fingerprints]
 
     async def _list_changes(self, base: str, commit: str) -> list[ChangedBlob]:
-        output = await self._git.run("diff-tree", "-r", "-z", "--find-renames", "-l100", base, commit, "--")
-        fields = iter(output.split("\0")[:-1])
-        files = []
-        for description in fields:
-            old_mode, mode, old_blob, blob, status = description.removeprefix(":").split()
-            first_path = next(fields)
-            file = ChangedBlob(
-                old_path="" if status == "A" else first_path,
-                path=next(fields) if status.startswith("R") else first_path,
-                old_blob="" if old_mode in MODES_WITHOUT_BLOB else old_blob,
-                blob="" if mode in MODES_WITHOUT_BLOB else blob,
+        return [
+            ChangedBlob(
+                old_path="" if entry.status == "A" else entry.old_path,
+                path=entry.path,
+                old_blob="" if entry.old_mode in MODES_WITHOUT_BLOB else entry.old_object,
+                blob="" if entry.mode in MODES_WITHOUT_BLOB else entry.object,
             )
-            files.append(file)
-        return files
+            for entry in await self._git.changed_entries(base, commit, "--find-renames", "-l100")
+        ]
 
     def _search_message_and_names(self, message: str, files: Sequence[ChangedBlob]) -> list[LocatedSecret]:
         secrets = [LocatedSecret(MESSAGE, 0, match) for match in self._matcher.find(os.fsencode(message))]

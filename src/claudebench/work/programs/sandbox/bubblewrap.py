@@ -12,8 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.base.machine.git import absolute_search_paths
 from claudebench.base.machine.sandboxes import register_sandbox, sandbox_mark
-from claudebench.work.git.command import absolute_search_paths
 from claudebench.work.programs.sandbox.ports import PortRules, open_port_rules
 from claudebench.work.programs.sandbox.remedies import advise_installation, advise_on_namespaces
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.git.command import environment as git_environment
+from claudebench.base.machine.git import git_environment, run_git
 from claudebench.work.git.command import format_setting
 from claudebench.work.programs.sandbox.installations import follow_links
 from claudebench.work.programs.sandbox.registry_settings import SettingsCopy, expand_path
@@ -62,8 +61,8 @@ def _read_global_settings(
     # Git runs outside the sandbox here, so it must not get the worktree's PATH.
     variables = {name: value for name, value in git_environment().items() if name not in LOCATION_VARIABLES}
     variables |= {name: environment[name] for name in LOCATION_VARIABLES if name in environment}
-    command = ["git", "-C", str(checkout), "config", "--list", "--show-scope", "--show-origin", "--null"]
-    output = subprocess.run(command, env=variables, capture_output=True, check=False, timeout=TIMEOUT_S).stdout  # noqa: S603
+    arguments = ("config", "--list", "--show-scope", "--show-origin", "--null")
+    output = run_git(checkout, *arguments, env=variables, timeout_s=TIMEOUT_S).stdout
     fields = os.fsdecode(output).split("\0")
     settings = []
     for scope, origin, entry in zip(fields[::3], fields[1::3], fields[2::3], strict=False):

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from claudebench.base.machine.files import erase, read_small
-from claudebench.work.git import command as git
+from claudebench.base.machine.git import run_git
 
 PENDING = "needs-sanitising"
 """A file in the worktree's git directory, which outlasts a killed worker. It has the text of `.git` before the run."""
@@ -123,14 +123,12 @@ def _sanitise_repository(folder: Path) -> None:
 
 def _has_harmless_index(git_dir: Path) -> bool:
     """Return whether all paths in an index stay in its worktree. Git would enter a submodule named `../../x`."""
-    command = ["git", *git.SETTINGS, f"--git-dir={git_dir}", "ls-files", "-z"]
     try:
-        paths = subprocess.check_output(  # noqa: S603
-            command, cwd="/", env=git.environment(), stderr=subprocess.DEVNULL, timeout=LISTING_TIMEOUT_S
-        )
+        listing = run_git("/", f"--git-dir={git_dir}", "ls-files", "-z", timeout_s=LISTING_TIMEOUT_S)
+        listing.check_returncode()
     except subprocess.SubprocessError:
         return False
-    return not any(path.startswith(b"/") or b".." in path.split(b"/") for path in paths.split(b"\0"))
+    return not any(path.startswith(b"/") or b".." in path.split(b"/") for path in listing.stdout.split(b"\0"))
 
 
 def _filter_config(config: bytes) -> bytes:

@@ -73,7 +73,7 @@ async def read_team_commands(git: Git, target: str) -> ProjectCommands | None:
     Raises:
         InvalidProjectFile: the table is invalid.
     """
-    text = await git.run("cat-file", "blob", f"{target}:{PROJECT_FILE}", bytes_max=SMALL_FILE_BYTES + 1)
+    text = await git.read_blob(f"{target}:{PROJECT_FILE}", SMALL_FILE_BYTES + 1)
     try:
         commands = _parse_work_table(text)
     except (ValueError, RecursionError) as error:

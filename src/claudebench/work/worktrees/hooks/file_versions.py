@@ -14,12 +14,8 @@ if TYPE_CHECKING:
 async def replace_files(files: WorktreeDirectory, tree: str, paths: Collection[str], *, source: str) -> str:
     """Return a tree in which these paths are as in `source`. The worktree and its index do not change."""
     git = files.git
-    fields = (await git.run("diff-tree", "-r", "-z", tree, source, "--")).split("\0")
-    entries = ""
-    for description, path in zip(fields[::2], fields[1::2], strict=False):
-        _old_mode, mode, _old_object, object_id, _status = description.split()
-        if path in paths:
-            entries += f"{mode} {object_id}\t{path}\0"
+    changed = await git.changed_entries(tree, source)
+    entries = "".join(f"{entry.mode} {entry.object}\t{entry.path}\0" for entry in changed if entry.path in paths)
     index = {"GIT_INDEX_FILE": str(files.git_dir / "hooks-index")}
     await git.run("read-tree", tree, env=index)
     await git.run("update-index", "--replace", "-z", "--index-info", stdin=os.fsencode(entries), env=index)

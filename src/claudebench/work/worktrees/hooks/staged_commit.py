@@ -140,8 +140,8 @@ class StagedCommit:
         """Return whether the change to a file affects what the hooks run."""
         if path == "package.json":
             base, commit = self._snapshot
-            old = await self._git.run("cat-file", "blob", f"{base}:{path}", bytes_max=SMALL_FILE_BYTES_MAX)
-            new = await self._git.run("cat-file", "blob", f"{commit}:{path}", bytes_max=SMALL_FILE_BYTES_MAX)
+            old = await self._git.read_blob(f"{base}:{path}", SMALL_FILE_BYTES_MAX)
+            new = await self._git.read_blob(f"{commit}:{path}", SMALL_FILE_BYTES_MAX)
             return read_package_hooks(old) != read_package_hooks(new)
         scripts = tuple(f"{script}/" for hook in hooks for script in hook.scripts)
         return f"{path}/".startswith(scripts) or bool(MANAGER_FILES.search(path))
