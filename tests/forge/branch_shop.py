@@ -6,7 +6,6 @@ import asyncio
 import shlex
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
-from unittest.mock import Mock
 from uuid import uuid4
 
 from msgspec.structs import replace
@@ -22,8 +21,10 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramRunner
+from claudebench.work.progress import ignore_progress
 from claudebench.work.runner.queues import PullRequestMode
 from claudebench.work.runner.runner import MergeQueueRunner
+from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.testing import RawClient, Server
+    from claudebench.work.forge.api.model import Forge
     from claudebench.work.forge.pulls.branches import BranchVerdict
 
 # It counts its runs, and runs the script ~/during-check once. It fails while ~/database-down exists.
@@ -53,19 +55,25 @@ class BranchShop(Backlog):
         self.user = user
         self.records = PullRequestRecords(user)
 
-    async def start_worker(self, clone: Path | None = None, *, has_option: bool = True, setup: str = "") -> None:
+    async def start_worker(
+        self,
+        clone: Path | None = None,
+        *,
+        has_option: bool = True,
+        setup: str = "",
+        forge: Forge | None = None,
+        repository: str = "example.com/acme/shop",
+    ) -> None:
         """Replace the worker by one that remembers nothing."""
         project = Project(target="main", check=COUNTED_CHECK, setup=setup)
         worktrees = Worktrees(await open_checkout(clone or self.shop), project)
-        reporter = Mock()
-        pool = ProgramPool([ConversingProgram([*self.program[1:3], ". ~/script"])], self.user, reporter.announce)
+        pool = ProgramPool([ConversingProgram([*self.program[1:3], ". ~/script"])], self.user, ignore_progress)
         variables = {"CLAUDEBENCH_URL": self.user.url, "CLAUDEBENCH_WORKSPACE": self.user.workspace}
         programs = ProgramRunner(pool=pool, client=self.user, variables=variables)
+        mode = PullRequestMode(repository, self.user) if has_option else None
         self.runner = MergeQueueRunner(
-            programs, worktrees, open_repository(worktrees), reporter, 2, opens_pull_requests=has_option
+            programs, worktrees, open_repository(worktrees), ignore_progress, AgentSlots(2), mode=mode, forge=forge
         )
-        if has_option:
-            self.runner.queues.mode = PullRequestMode("example.com/acme/shop", self.user)
 
     async def run(self, script: str) -> list[str]:
         """Run the ready tasks with a script as their agent, and return how each attempt has ended."""

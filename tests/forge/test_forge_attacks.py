@@ -142,7 +142,7 @@ async def test_a_message_closes_only_its_issue(polled: PolledShop, shop: BranchS
     """A merged commit closes no other issue, and neither it nor the description has a local path."""
     hosted.open_issue("Ours", "This is similar to #2.")
     hosted.open_issue("Another", labelled=False)
-    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, report=polled.note).run_pass()
+    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, emit=polled.note).run_pass()
     await shop.run(r'echo one > new; printf "fix: add it\n\nSee $PWD/new and $HOME/x.\nFi\001xes #2, fixes #1\n"')
     await polled.poll()
     hosted.merge(3, "rebase")

@@ -114,9 +114,8 @@ async def test_an_idle_hour_costs_no_quota(
         AsyncClient(server.url, workspace=backlog.address[-1], token=server.operator_token) as user,
         connect(github.repository, "github", token_of(WRITER)) as forge,
     ):
-        issues = IssueSync(forge, user, label=LABEL, mask=str, report=report)
-        branches = PullRequestBranches(open_repository(worktrees), user, Mock(), user)
-        branches.forge = forge
+        issues = IssueSync(forge, user, label=LABEL, mask=str, emit=report)
+        branches = PullRequestBranches(open_repository(worktrees), user, Mock(), user, forge)
         async with aclosing(PullRequestSync(user, forge, branches, report, open_max=5)) as pulls:
 
             async def count_replies(minutes: int) -> Counter[int]:

@@ -14,6 +14,7 @@ from tests.integration.repositories import git
 from tests.integration.work.backlog import Backlog
 from tests.support.forges import connect
 from tests.support.gitea import LABEL, REVIEWER, STRANGER, WRITER, wait_until
+from tests.support.progress_lines import as_line
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.work.forge.api.discovery import parse_issue_url
@@ -54,7 +55,7 @@ class FollowedTracker:
             self.user,
             label=label,
             mask=lambda text: text.replace("hunter2", "masked"),
-            report=lambda *words: self.lines.append(" ".join(words).strip()),
+            emit=lambda event: self.lines.append(as_line(event)),
         )
 
     async def column(self, name: str) -> list[Any]:

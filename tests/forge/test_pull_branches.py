@@ -183,7 +183,7 @@ async def test_an_edited_squash_costs_no_agent_run(shop: BranchShop) -> None:
     """Before the server knows of the merge, its conflict has no effect. Afterwards, the branch's refs are gone."""
     branch = await shop.open("echo draft > list")
     shop.commit("main", {"list": "better\n"})
-    shop.runner.queues.branches.forge = Mock(get_pull_request=AsyncMock(return_value=Mock(state="merged")))
+    await shop.start_worker(forge=Mock(get_pull_request=AsyncMock(return_value=Mock(state="merged"))))
 
     assert (await shop.recheck()).kind == "skipped"
     assert (await shop.change("t-1"))["state"] == "landed"
@@ -302,13 +302,13 @@ async def test_a_running_worker_continues_after_the_repairs_merge(
     monkeypatch.setattr("claudebench.work.runner.runner.REPAIR_CHECK_FIRST_S", 0)
     shop.commit("main", {"bad": ""})
     loop = Mock()
-    TargetRepair(shop.runner, announce=Mock()).begin(loop, "t-1", Mock())
+    TargetRepair(shop.runner, loop, emit=Mock()).begin("t-1", Mock())
     await shop.wait_for_file("checks")
-    assert loop.only_task == "t-1"
+    loop.restrict_to.assert_called_once_with("t-1")
 
     shop.commit("main", {"bad": None})
 
-    await eventually(lambda: not loop.only_task)
+    await eventually(lambda: loop.restrict_to.call_args.args == ("",))
 
 
 async def test_lfs_objects_reach_another_machine(shop: BranchShop) -> None:

@@ -11,13 +11,13 @@ from tests.forge.branch_shop import BranchShop, open_branch_shop
 from tests.support.forges import connect
 from tests.support.git import git
 from tests.support.gitea import LABEL, STRANGER, WRITER, LineRemark
+from tests.support.progress_lines import as_line
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.testing import eventually
 from claudebench.work.forge.api.model import ForgeError, ForgeRepository
 from claudebench.work.forge.issues.sync import IssueSync
 from claudebench.work.forge.pulls.sync import PullRequestSync
-from claudebench.work.runner.queues import PullRequestMode
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient, Server
     from claudebench.work.forge.api.model import Forge
+    from claudebench.work.progress import ProgressEvent
 
 pytestmark = pytest.mark.forge
 SECRET = "ghp_" + "a1B2c3" * 6
@@ -46,9 +47,9 @@ class PolledShop:
         """Replace the poller by one that remembers nothing."""
         self.sync = PullRequestSync(self.shop.user, self.forge, self.shop.runner.queues.branches, self.note, open_max)
 
-    def note(self, *words: str) -> None:
+    def note(self, event: ProgressEvent) -> None:
         """Keep a reported line."""
-        self.lines.append(" ".join(words).strip())
+        self.lines.append(as_line(event))
 
     async def poll(self) -> list[str]:
         """Run passes until no check is left, and return the new lines."""
@@ -89,9 +90,7 @@ async def shop(
 async def polled(shop: BranchShop, hosted: HostedRepository) -> AsyncIterator[PolledShop]:
     repository = ForgeRepository(hosted.gitea.url, *hosted.full_name.split("/"))
     async with connect(repository, "gitea", hosted.gitea.tokens[WRITER]) as forge:
-        await shop.start_worker(hosted.clone(shop.home / "clone"))
-        shop.runner.queues.mode = PullRequestMode(repository.key, shop.user)
-        shop.runner.queues.branches.forge = forge
+        await shop.start_worker(hosted.clone(shop.home / "clone"), forge=forge, repository=repository.key)
         opened = PolledShop(shop, hosted, forge)
         yield opened
         await opened.sync.aclose()
@@ -314,7 +313,7 @@ async def test_unwanted_work_is_closed(polled: PolledShop, shop: BranchShop, hos
     """A closed issue and a drop each close their pull request, also while another one has an error."""
     hosted.commit("main", {".gitea/pull_request_template.md": "## Ticket\n"})
     hosted.open_issue("Add a file")
-    issues = IssueSync(polled.forge, shop.user, label=LABEL, mask=str, report=polled.note)
+    issues = IssueSync(polled.forge, shop.user, label=LABEL, mask=str, emit=polled.note)
     await issues.run_pass()
     await shop.run("touch new; echo 'feat: add it'")
     await polled.land()
@@ -446,13 +445,13 @@ async def test_a_removed_commit_stays_removed(polled: PolledShop, hosted: Hosted
 async def test_another_server_leaves_the_issue(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """A colleague's server, or one that has lost its data, does not repeat the work of an open pull request."""
     hosted.open_issue("Add a file")
-    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, report=polled.note).run_pass()
+    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, emit=polled.note).run_pass()
     await shop.run("touch new")
     await polled.poll()
     hosted.open_issue("Add another")
 
     async with AsyncClient(**shop.user.options() | {"workspace": "colleague"}) as other:
-        await IssueSync(polled.forge, other, label=LABEL, mask=str, report=polled.note).run_pass()
+        await IssueSync(polled.forge, other, label=LABEL, mask=str, emit=polled.note).run_pass()
         [task] = (await other.call("task.list"))["tasks"]
 
     assert "Add another" in task["text"]
@@ -462,7 +461,7 @@ async def test_another_server_leaves_the_issue(polled: PolledShop, shop: BranchS
 async def test_a_reviewer_can_end_a_question(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """A task with an issue also continues after a review, or a reply on its pull request."""
     hosted.open_issue("Add a file")
-    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, report=polled.note).run_pass()
+    await IssueSync(polled.forge, shop.user, label=LABEL, mask=str, emit=polled.note).run_pass()
     await shop.run("touch new")
     await polled.poll()
     hosted.set_status(hosted.head(2), "failure")

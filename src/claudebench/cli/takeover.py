@@ -89,7 +89,7 @@ class TerminalTakeover:
         if checkout.top.parent.name == f"{checkout.main.name}.worktrees":  # it is removed when its work lands
             os.chdir(checkout.main)
             checkout = self._run(open_checkout(checkout.main))
-        self._repository = self._run(open_saved_repository(Path.cwd(), client, self._progress.set_check))
+        self._repository = self._run(open_saved_repository(Path.cwd(), client, self._progress.emit))
         self._worktrees = Worktrees(
             checkout, self._repository.project, worktree_prefix(client.workspace, agent_names=())
         )
@@ -125,7 +125,7 @@ class TerminalTakeover:
     def _take_over(self, worktree_lock: ExitStack) -> hold.TaskTakeover:
         opened = AsyncExitStack()
         worktree_lock.callback(lambda: self._run(opened.aclose()))
-        queues = SeriesQueues(self._repository, self._worker_client, self._progress.announce, as_async(self._client))
+        queues = SeriesQueues(self._repository, self._worker_client, self._progress.emit, as_async(self._client))
         opening = hold.take_over(
             self._client, self._repository, queues, self._worktrees, self._task_id, show_step=self._progress.show
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NamedTuple, TypedDict, TypeVar
 
 import msgspec
@@ -25,7 +25,8 @@ LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
 TAKEN_OVER: Final = "taken over"
 """The kind of question that holds a task while its user works on it."""
-SUBMITTER_PREFIX = "takeover-"  # in the id of the instance that lands the work of a takeover
+SUBMITTER_NAME = "takeover"  # of the worker that lands the work of a takeover
+SUBMITTER_PREFIX = f"{SUBMITTER_NAME}-"  # in its instance id
 CUT_MARK = "@@ The rest of this file's patch is cut off @@"
 """The last line of a patch that is too long to store."""
 FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
@@ -50,17 +51,34 @@ FAILURE_SIGN = re.compile(
 HARMLESS_LINE = re.compile(r"^\s*(ok|PASS(ED)?|[✓✔])\s|# TODO\b")  # a passing test, or an expected failure in TAP
 
 
-class TaskStage(StrEnum):
-    """What a task in a worker is doing or waiting for, as the screen shows it."""
+class TaskStage(Enum):
+    """What a task in a worker is doing or waiting for."""
 
-    PREPARING = "preparing"
-    WAITING_FOR_AGENT = "waits for an agent"
-    WORKING = "working"
-    WAITING_FOR_REPAIR = "waits for another repair"
-    REPAIRING = "repairing"
-    RUNNING_HOOKS = "running hooks"
-    QUEUED = "waits for its check"
-    CHECKING = "checking"
+    PREPARING = auto()
+    WAITING_FOR_AGENT = auto()
+    WORKING = auto()
+    WAITING_FOR_REPAIR = auto()
+    REPAIRING = auto()
+    RUNNING_HOOKS = auto()
+    QUEUED = auto()
+    CHECKING = auto()
+
+    @property
+    def label(self) -> str:
+        """The words with which the screen shows it."""
+        return STAGE_LABELS[self]
+
+
+STAGE_LABELS = {
+    TaskStage.PREPARING: "preparing",
+    TaskStage.WAITING_FOR_AGENT: "waits for an agent",
+    TaskStage.WORKING: "working",
+    TaskStage.WAITING_FOR_REPAIR: "waits for another repair",
+    TaskStage.REPAIRING: "repairing",
+    TaskStage.RUNNING_HOOKS: "running hooks",
+    TaskStage.QUEUED: "waits for its check",
+    TaskStage.CHECKING: "checking",
+}
 
 
 class Feedback(TypedDict, total=False):

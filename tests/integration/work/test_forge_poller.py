@@ -9,6 +9,7 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 from msgspec.structs import replace
+from tests.support.progress_lines import as_line
 from tests.support.sample_pull_requests import SHOP, add_issue, add_pull_request
 
 from claudebench.client.async_client import AsyncClient
@@ -40,7 +41,7 @@ class CountingWorker:
         self.may_end.set()
         self.duty = ForgeDuty(duty, self._run_pass)
         self.poller = ForgePoller(
-            client, SHOP, [self.duty], poll_s=poll_s, announce=lambda event, _: self.events.append(event)
+            client, SHOP, [self.duty], poll_s=poll_s, emit=lambda event: self.events.append(event.label)
         )
 
     async def _run_pass(self) -> None:
@@ -113,7 +114,7 @@ async def test_a_finished_task_causes_a_pass(user: AsyncClient, shared: Server) 
         await add_pull_request(client, 40, "passed")
         await eventually(lambda: worker.passes > 1)
     lines: list[str] = []
-    await RunEndReporter(user, lines.append, lambda *words: lines.append(" ".join(words))).finish(is_stopped=True)
+    await RunEndReporter(user, lambda event: lines.append(as_line(event))).finish(is_stopped=True)
     assert lines == [
         "the run has ended: 1 pull request is open",
         f"t-1 waits pull request #40 · CI passed · {SHOP.url}/pull/40",

@@ -38,19 +38,23 @@ ENDLESS_CHECK = "[ ! -e slow ] || sleep 600"
 CROWD = """
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.work.model import TaskStage
-from claudebench.work.runner.workspace_status import GuardQuestion
-from claudebench.client.worker.job import Job
+from claudebench.work.progress import ProgressEvent, ProgressKind
+from claudebench.client.worker.job import Job, create_local_job
+from types import SimpleNamespace
+
+def ask(id_, instance_id, call, member=None):
+    return SimpleNamespace(id=id_, instance_id=instance_id, call=call, age_ms=0, member=member)
 
 display = WorkerDisplay(json=False)
 stages = [TaskStage.WORKING] * 32 + [TaskStage.QUEUED] * 30 + [TaskStage.WAITING_FOR_REPAIR, TaskStage.CHECKING]
 for number, stage in enumerate(stages, 1):
-    job = make_job(id=f"t-{number}", text="茶" * 200, epoch=1, attempts=1)
-    display.start(job)
-    display.set_stage(job, stage, "claude")
-    display.set_line(job, "長い 行 " * 500)
-display.set_check("t-64")
-questions = [GuardQuestion(f"q-{number}", "claude-1", "echo\\n" * 99, 0) for number in range(1, 33)]
-display.set_questions([GuardQuestion("q-99", "claude-2", "ls", 0, member="bob"), *questions])
+    job = Job(create_local_job().task_json | {"id": f"t-{number}", "text": "茶" * 200})
+    display.emit(ProgressEvent(ProgressKind.STARTED, job.text, job))
+    display.emit(ProgressEvent(ProgressKind.STAGE, job=job, stage=stage, agent="claude"))
+    display.emit(ProgressEvent(ProgressKind.OUTPUT, "長い 行 " * 500, job))
+display.emit(ProgressEvent(ProgressKind.CHECKING, "t-64"))
+questions = [ask(f"q-{number}", "claude-1", "echo\\n" * 99) for number in range(1, 33)]
+display.emit(ProgressEvent(ProgressKind.QUESTIONS, questions=[ask("q-99", "claude-2", "ls", "bob"), *questions]))
 with display.show():
     input()
 """

@@ -19,10 +19,12 @@ from claudebench.work.merge_queue.repository import Repository, open_repository
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Ending, Program
 from claudebench.work.programs.runner import ProgramRunner, TaskInterrupted
+from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review import decisions
 from claudebench.work.review.executor import DecisionPass
 from claudebench.work.review.repository import read_reviewed_series
 from claudebench.work.runner.runner import MergeQueueRunner
+from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -79,20 +81,15 @@ class NotingReporter:
 
     note: Callable[[str, str], None]
 
-    def announce(self, event: str, text: str) -> None:
-        """Note an event. The target is never broken, so the queue must never pause."""
-        assert event != "paused", text
-        self.note(event, text)
-
-    def report(self, job: Job, event: str, text: str) -> None:
-        """Note a task's event."""
-        self.note("batch" if "in a batch" in text else event, f"{job.id} {text}")
-
-    def set_check(self, description: str) -> None:
-        """Ignore the progress."""
-
-    def set_stage(self, job: Job, stage: str, agent: str = "") -> None:
-        """Ignore the progress."""
+    def emit(self, event: ProgressEvent) -> None:
+        """Note an event that has a line. The target is never broken, so the queue must never pause."""
+        assert event.kind is not ProgressKind.PAUSED, event.text
+        if event.kind in {ProgressKind.CHECKING, ProgressKind.CHECK_ENDED, ProgressKind.STAGE, ProgressKind.OUTPUT}:
+            return
+        if event.job:
+            self.note("batch" if "in a batch" in event.text else event.label, f"{event.job.id} {event.text}")
+        else:
+            self.note(event.label, event.text)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -111,10 +108,10 @@ class CloneCommands:
         """Run tasks until none is ready."""
         worktrees = await self._open_worktrees()
         client = cast("AsyncClient", current_process())
-        pool = ProgramPool([Program(["agent"])], client, self.reporter.announce)
+        pool = ProgramPool([Program(["agent"])], client, self.reporter.emit)
         programs = ToyPrograms(pool=pool, client=client, works=self.works)
         runner = MergeQueueRunner(
-            programs, worktrees, open_repository(worktrees, self.reporter.set_check), self.reporter, AGENTS
+            programs, worktrees, open_repository(worktrees, self.reporter.emit), self.reporter.emit, AgentSlots(AGENTS)
         )
         async with runner.lander.running():
             while tasks := (await client.call("task.claim", instanceId=instance_id, maxTasks=AGENTS))["tasks"]:
@@ -178,15 +175,18 @@ class CloneCommands:
         user = self.client.call("change.request_merge", changes=changes)["user"]
         lease = ExecutorLease(user, merge_clone=series.landing.refs.local_series, position="")
         await DecisionPass(
-            series.repository, series.landing, lease, lambda event, text: self.reporter.note(f"dashboard {event}", text)
+            series.repository,
+            series.landing,
+            lease,
+            lambda event: self.reporter.note(f"dashboard {event.label}", event.text),
         ).run()
 
     async def _review(self) -> ReviewedSeries:
         return await read_reviewed_series(*await self._open_landing())
 
     async def _open_landing(self) -> tuple[Repository, LandingSeries]:
-        repository = open_repository(await self._open_worktrees(), self.reporter.set_check)
-        return repository, LandingSeries(repository, cast("AsyncClient", current_process()), self.reporter.announce)
+        repository = open_repository(await self._open_worktrees(), self.reporter.emit)
+        return repository, LandingSeries(repository, cast("AsyncClient", current_process()), self.reporter.emit)
 
     async def _open_worktrees(self) -> Worktrees:
         self._checkout = self._checkout or await open_checkout(self.path)

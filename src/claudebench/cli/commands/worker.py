@@ -22,6 +22,7 @@ from claudebench.errors import SettingsError
 from claudebench.work.presets.unattended import find_programs, list_version_problems, require_guard, wrap_command
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
 from claudebench.work.runner.project.sandbox_choice import (
     SANDBOX_OFF,
@@ -220,7 +221,8 @@ def worker(
     worker_options = WorkerOptions(**options)
     if asyncio.run(is_sandbox_chosen(Path.cwd())):
         warning = f"{SANDBOX_OFF} · only `claudebench work` uses the sandbox that you chose"
-        WorkerDisplay(json=worker_options.json).announce("sandbox", warning, sandboxed=False)
+        event = ProgressEvent(ProgressKind.SANDBOX, warning, json_fields={"sandboxed": False})
+        WorkerDisplay(json=worker_options.json).emit(event)
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
     plan = _create_plan(worker_options, programs, agent_names)
@@ -255,7 +257,10 @@ def _plan_forge(checkout: Checkout, options: WorkerOptions, user_token: str) -> 
     plan = asyncio.run(plan_forge(checkout, forge_options, user_token))
     if plan.target:
         text = f"pull requests go to {plan.target.branch} in {plan.repository.url}"
-        WorkerDisplay(json=options.json).announce("forge", text, url=plan.repository.url, target=plan.target.branch)
+        event = ProgressEvent(
+            ProgressKind.FORGE, text, json_fields={"url": plan.repository.url, "target": plan.target.branch}
+        )
+        WorkerDisplay(json=options.json).emit(event)
     return plan
 
 
@@ -304,7 +309,10 @@ def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program],
 def _choose_sandbox(checkout: Checkout, options: WorkerOptions) -> bool | None:
     """Decide whether this run is sandboxed, and print that. Return None if the user has made no choice."""
     is_on = choose_sandbox(checkout.main, TerminalDialogue(json=options.json), option=options.sandbox)
-    WorkerDisplay(json=options.json).announce("sandbox", describe_sandbox(is_on=bool(is_on)), sandboxed=bool(is_on))
+    event = ProgressEvent(
+        ProgressKind.SANDBOX, describe_sandbox(is_on=bool(is_on)), json_fields={"sandboxed": bool(is_on)}
+    )
+    WorkerDisplay(json=options.json).emit(event)
     return is_on
 
 
@@ -331,7 +339,7 @@ def _choose_project(
         client=client,
         programs=programs,
         dialogue=TerminalDialogue(json=options.json),
-        reporter=WorkerDisplay(json=options.json),
+        view=WorkerDisplay(json=options.json),
     )
     try:
         return asyncio.run(chooser.choose())

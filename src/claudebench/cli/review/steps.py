@@ -18,7 +18,6 @@ from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review import display, results
 from claudebench.client.async_client import AsyncClient
-from claudebench.client.records.change import ChangeState
 from claudebench.client.typed_calls import as_async
 from claudebench.errors import Conflict, SettingsError
 from claudebench.work.git.command import GitError
@@ -26,6 +25,7 @@ from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld
 from claudebench.work.model import list_names
 from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review import decisions, overview
 from claudebench.work.review.repository import open_saved_repository, read_reviewed_series
 from claudebench.work.runner.project.sandbox_choice import SANDBOX_ON, require_sandbox
@@ -51,14 +51,19 @@ class ReviewProgress:
             self.show("waiting for the merge queue")
             yield
 
-    def set_check(self, description: str) -> None:
-        self.show(f"checking {description}" if description else "updating the branches")
-        if description and not sys.stderr.isatty():
-            output.print_note(f"checking {description}")
-
-    def announce(self, event: str, text: str) -> None:
-        if event not in {*ChangeState, "drop"}:  # the command's result names the changes that have left the series
-            output.print_note(text)
+    def emit(self, event: ProgressEvent) -> None:
+        """Show the running step, or print a note."""
+        match event.kind:
+            case ProgressKind.CHECKING:
+                self.show(f"checking {event.text}")
+                if not sys.stderr.isatty():
+                    output.print_note(f"checking {event.text}")
+            case ProgressKind.CHECK_ENDED:
+                self.show("updating the branches")
+            case ProgressKind.REMOVED | ProgressKind.DROP:
+                pass  # the command's result names the changes that have left the series
+            case _:
+                output.print_note(event.text)
 
     def show(self, description: str) -> None:
         """Replace the description of the running step."""
@@ -167,8 +172,8 @@ class TerminalReview:
         self._print(merge, results.describe_merge(merge))
 
     def read_series(self) -> ReviewedSeries:
-        repository = self.run(open_saved_repository(Path.cwd(), self.client, self._progress.set_check))
-        landing = LandingSeries(repository, self.lock_client, self._progress.announce, as_async(self.client))
+        repository = self.run(open_saved_repository(Path.cwd(), self.client, self._progress.emit))
+        landing = LandingSeries(repository, self.lock_client, self._progress.emit, as_async(self.client))
         return self.run(read_reviewed_series(repository, landing))
 
     def _try_to_read_series(self) -> tuple[ReviewedSeries | None, str]:

@@ -21,6 +21,7 @@ from claudebench.client.typed_calls import as_async
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.presets.unattended import find_programs, require_guard
+from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review.executor import HEARTBEAT_S, executing_decisions
 from claudebench.work.review.repository import ReviewedSeries, find_change, open_saved_repository, read_reviewed_series
 from claudebench.work.runner.revisions import RejectionReviser
@@ -42,16 +43,12 @@ RESULTS = {
 }
 
 
-class PrintedProgress:
-    """Prints a line for each thing that the merge queue does."""
-
-    def set_check(self, description: str) -> None:
-        if description:
-            output.print_text(f"checking {description}")
-
-    def announce(self, event: str, text: str) -> None:
-        if event not in {"merge", "drop"}:  # `_follow_events` reports them
-            output.print_text(text)
+def _print_progress(event: ProgressEvent) -> None:
+    """Print a line for each thing that the merge queue does. `_follow_events` reports merges and drops."""
+    if event.kind is ProgressKind.CHECKING:
+        output.print_text(f"checking {event.text}")
+    elif event.kind not in {ProgressKind.CHECK_ENDED, ProgressKind.MERGE, ProgressKind.DROP}:
+        output.print_text(event.text)
 
 
 def review_in_browser(review: TerminalReview, name: str | None) -> None:
@@ -63,9 +60,8 @@ def review_in_browser(review: TerminalReview, name: str | None) -> None:
 
 async def _execute_decisions(review: TerminalReview, name: str | None) -> None:
     client = review.client
-    progress = PrintedProgress()
-    repository = await open_saved_repository(Path.cwd(), client, progress.set_check)
-    landing = LandingSeries(repository, review.lock_client, progress.announce, as_async(client))
+    repository = await open_saved_repository(Path.cwd(), client, _print_progress)
+    landing = LandingSeries(repository, review.lock_client, _print_progress, as_async(client))
     announce_sandbox(repository, client.url)
     series = await read_reviewed_series(repository, landing)  # the server learns what was merged or committed by hand
     page = f"/w/{as_exact(client.workspace)}/review" if client.workspace else "/review"
@@ -75,7 +71,7 @@ async def _execute_decisions(review: TerminalReview, name: str | None) -> None:
     for change in series.view.records.values():
         if change.awaits_revision:
             reviser.rejected.put_nowait(change.id)
-    async with executing_decisions(repository, landing, review.lock_client, progress.announce) as executor:
+    async with executing_decisions(repository, landing, review.lock_client, _print_progress) as executor:
         login_url = _request_login_url(client, page)
         output.print_note("Keep this running: it carries out your decisions from the page. Ctrl-C stops it.")
         # Some browsers' commands return only when the browser is closed.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import nullcontext, suppress
+from dataclasses import replace
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -11,41 +12,41 @@ from claudebench.base.identity import member_of
 from claudebench.base.secrets.redaction import mask_text
 from claudebench.cli import output
 from claudebench.cli.screen.check_timer import show_check_timer
-from claudebench.cli.screen.worker_screen import HOW_TO_ANSWER, RunningCheck, RunningTaskRow, WorkerScreen, excerpt
+from claudebench.cli.screen.worker_screen import (
+    HOW_TO_ANSWER,
+    RunningCheck,
+    RunningTaskRow,
+    WorkerScreen,
+    excerpt,
+    name_asker,
+)
+from claudebench.work.progress import (
+    ProgressEvent,
+    ProgressKind,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from contextlib import AbstractContextManager
 
+    from claudebench.client.generated.types import Question
     from claudebench.client.worker.job import Job
-    from claudebench.work.model import TaskStage
-    from claudebench.work.runner.workspace_status import GuardQuestion
 
 REFRESHES_PER_S = 4
 
 
 class WorkerDisplay:
-    """The `WorkerReporter` of the command line. It prints text or JSON lines, with secrets masked."""
+    """The `ProgressView` of the command line. It prints text or JSON lines, with secrets masked."""
 
     def __init__(self, *, json: bool) -> None:
         self._json = json
         self._screen = WorkerScreen()
         self._member = ""  # the user for whom the worker runs; its tasks show that
         self.has_screen = not json and _can_redraw()
-        self.failures = 0
 
     def progress(self, description: str, read_step: Callable[[], str]) -> AbstractContextManager[object]:
-        # Without a screen, `set_check` prints a line instead. A progress bar would divert that line to stderr.
+        # Without a screen, the check prints a line instead. A progress bar would divert that line to stderr.
         return show_check_timer(description, read_step) if self.has_screen else nullcontext()
-
-    def waiting(self, url: str) -> None:
-        if self.has_screen:
-            output.print_note(f"waits for tasks at {url}; Ctrl-C ends it")
-
-    def summarise(self, text: str) -> None:
-        if not self._json:
-            with suppress(OSError):
-                output.print_note(text)
 
     def show(self) -> AbstractContextManager[object]:
         """Show the live screen during the block, if there is one."""
@@ -57,74 +58,81 @@ class WorkerDisplay:
         console = Console(markup=False, highlight=False, emoji=False)
         return Live(self._screen, console=console, refresh_per_second=REFRESHES_PER_S, transient=True)
 
-    def start(self, job: Job, *, is_revision: bool = False, issue: str = "") -> None:
-        self._member = member_of(job.task.assigned_to or "")
-        self._screen.rows[job] = RunningTaskRow(job)
-        title = f"{issue} {job.text}" if issue else job.text
-        self.report(job, "started", f"revision: {title}" if is_revision else title)
+    def emit(self, event: ProgressEvent) -> None:
+        """Update the screen, or print a line."""
+        screen = self._screen
+        match event.kind:
+            case _ if event.job:
+                self._show_attempt(event.job, event)
+            case ProgressKind.CHECKING:
+                screen.check = RunningCheck(event.text, monotonic())
+                if not self.has_screen:
+                    self._print(_format_event("", event.label, excerpt(event.text)), event)
+            case ProgressKind.CHECK_ENDED:
+                screen.check = None
+            case ProgressKind.BACKLOG:
+                screen.backlog = event.count
+            case ProgressKind.QUESTIONS:
+                self._show_questions(event.questions)
+            case ProgressKind.IDLE | ProgressKind.SUMMARY:
+                self._print_note(event)
+            case _:
+                self._print_message(event)
 
-    def set_line(self, job: Job, line: str) -> None:
-        """Show a line of output, unless the attempt has ended."""
-        if row := self._screen.rows.get(job):
-            row.latest_line = line
+    def _print_note(self, event: ProgressEvent) -> None:
+        is_wanted = self.has_screen if event.kind is ProgressKind.IDLE else not self._json
+        if is_wanted:
+            with suppress(OSError):
+                output.print_note(event.text)
 
-    def set_stage(self, job: Job, stage: TaskStage, agent: str = "") -> None:
-        """Show a task's new stage, unless the attempt has ended."""
-        if row := self._screen.rows.get(job):
-            self._screen.rows[job] = RunningTaskRow(job, row.began_s, stage, agent=agent)
+    def _print_message(self, event: ProgressEvent) -> None:
+        """Print an event that belongs to no attempt."""
+        if event.subject:
+            self._print(_format_line(event.subject, event), event, {"subject": event.subject})
+        elif event.subject is None:
+            self._print(mask_text(event.text), event)
+        else:  # a summary of the forge
+            self._print(output.format_cell(mask_text(event.text)), event, {"subject": ""})
 
-    def set_check(self, description: str) -> None:
-        """Show the running check on the screen, or else print that it starts."""
-        self._screen.check = RunningCheck(description, monotonic()) if description else None
-        if description and not self.has_screen:
-            line = _format_event("", "checking", excerpt(description))
-            self._print(line, {"event": "checking", "text": mask_text(description)})
+    def _show_attempt(self, job: Job, event: ProgressEvent) -> None:
+        """Update a task's row, or print a line about it. An attempt that has ended has no row any more."""
+        rows = self._screen.rows
+        if event.kind is ProgressKind.STARTED:
+            self._member = member_of(job.task.assigned_to or "")
+            rows[job] = RunningTaskRow(job)
+        elif event.ends_attempt:
+            ended = rows.pop(job)
+            seconds = round(monotonic() - ended.began_s, 1)
+            event = replace(event, text=event.text or ended.latest_line, json_fields={"seconds": seconds})
+        match event.kind:
+            case ProgressKind.OUTPUT:
+                if row := rows.get(job):
+                    row.latest_line = event.text
+            case ProgressKind.STAGE:
+                if row := rows.get(job):
+                    rows[job] = RunningTaskRow(job, row.began_s, event.stage, agent=event.agent)
+            case ProgressKind.ENDED:
+                pass
+            case _:
+                self._print(_format_line(job.id, event), event, {"id": job.id, "attempt": job.attempt})
 
-    def set_backlog(self, pending: int) -> None:
-        self._screen.backlog = pending
-
-    def set_questions(self, questions: Sequence[GuardQuestion]) -> None:
+    def _show_questions(self, questions: Sequence[Question]) -> None:
         """Show the questions of this user's agents on the screen, or else print the new ones."""
         known_ids = {question.id for question in self._screen.questions}
-        self._screen.questions = [question for question in questions if question.member == self._member]
+        self._screen.questions = [question for question in questions if (question.member or "") == self._member]
         if self.has_screen:
             return
         for question in self._screen.questions:
             if question.id not in known_ids:
-                text = f"{question.asker} asks: {excerpt(question.call)} · {HOW_TO_ANSWER.format(id=question.id)}"
-                fields = {"event": "approval", "questionId": question.id, "text": text}
-                self._print(_format_event(question.id, "approval", text), fields)
+                text = f"{name_asker(question)} asks: {excerpt(question.call)} · {HOW_TO_ANSWER.format(id=question.id)}"
+                event = ProgressEvent(ProgressKind.APPROVAL, text)
+                self._print(_format_event(question.id, event.label, text), event, {"questionId": question.id})
 
-    def end(self, job: Job, outcome: str, reason: str = "") -> None:
-        """Remove a task from the screen, count a failure, and print the outcome ('' if already reported)."""
-        row = self._screen.rows.pop(job)
-        if outcome in {"failed", "not started"}:
-            self.failures += 1
-        if outcome:
-            self.report(job, outcome, reason or row.latest_line, seconds=round(monotonic() - row.began_s, 1))
-
-    def report(self, job: Job, event: str, text: str, **fields: Any) -> None:
-        """Report an event of a task. `fields` appear only in JSON output."""
-        text = mask_text(text)
-        line = _format_event(job.id, event, excerpt(text.replace("\n", " ")))
-        self._print(line, {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **fields})
-
-    def report_forge(self, subject: str, event: str, text: str) -> None:
-        """Report an event of an issue or a pull request. The subject is such as `#31` or `t-4`, or '' for a summary."""
-        text = mask_text(text)
-        line = _format_event(subject, event, excerpt(text.replace("\n", " "))) if subject else output.format_cell(text)
-        fields = {"event": event, "subject": subject, "text": text}
-        self._print(line, fields)
-
-    def announce(self, event: str, text: str, **fields: Any) -> None:
-        """Report an event that belongs to no task, such as a pause. `fields` appear only in JSON output."""
-        text = mask_text(text)
-        self._print(text, {"event": event, "text": text, **fields})
-
-    def _print(self, line: str, fields: dict[str, Any]) -> None:
+    def _print(self, line: str, event: ProgressEvent, about: Mapping[str, Any] = {}) -> None:
+        """Print a line, or with `--json` its event. `about` has the keys that name the event's subject."""
         with suppress(OSError):  # tasks continue if stdout is a closed pipe, or a file on a full disk
             if self._json:
-                output.print_json(fields)
+                output.print_json({"event": event.label, **about, "text": mask_text(event.text), **event.json_fields})
             else:
                 output.print_text(line)
 
@@ -138,5 +146,9 @@ def _can_redraw() -> bool:
     return Console().is_interactive
 
 
-def _format_event(subject: str, event: str, text: str) -> str:
-    return output.format_cell(f"{subject:<5} {event:<15} {text}").rstrip()
+def _format_line(subject: str, event: ProgressEvent) -> str:
+    return _format_event(subject, event.label, excerpt(mask_text(event.text).replace("\n", " ")))
+
+
+def _format_event(subject: str, label: str, text: str) -> str:
+    return output.format_cell(f"{subject:<5} {label:<15} {text}").rstrip()

@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions
     from rich.text import Text
 
+    from claudebench.client.generated.types import Question
     from claudebench.client.worker.job import Job
-    from claudebench.work.runner.workspace_status import GuardQuestion
 
 EXCERPT_CHARACTERS_MAX = 300
 TITLE_WIDTH_MAX = 40
@@ -46,6 +46,11 @@ def excerpt(text: str) -> str:
     text = mask_text(text)  # before the cut, which could make a secret unrecognisable
     ellipsis = "…" if len(text) > EXCERPT_CHARACTERS_MAX else ""
     return output.format_cell(text[:EXCERPT_CHARACTERS_MAX]) + ellipsis
+
+
+def name_asker(question: Question) -> str:
+    """Return the name of the agent that waits for an approval."""
+    return question.instance_id or "an agent"
 
 
 @dataclass(slots=True)
@@ -80,7 +85,7 @@ class WorkerScreen:
 
     rows: dict[Job, RunningTaskRow] = field(default_factory=dict)
     check: RunningCheck | None = None
-    questions: Sequence[GuardQuestion] = ()
+    questions: Sequence[Question] = ()
     backlog: int = 0
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Text]:
@@ -106,12 +111,12 @@ class WorkerScreen:
         longest_wait_first = sorted(rows, key=lambda row: row.stage_began_s)
         for stage in WAITING_STAGES:
             if task_ids := [row.job.id for row in longest_wait_first if row.stage is stage]:
-                yield WorkerScreenLine(f"{stage}: {output.format_cell(task_ids)}")
+                yield WorkerScreenLine(f"{stage.label}: {output.format_cell(task_ids)}")
 
     def _describe_questions(self, lines_max: int) -> list[WorkerScreenLine]:
         lines = []
         for question in self.questions:
-            who_asks = f"{question.id:<4} {question.asker} asks, {_format_seconds(question.age_ms / 1000)}"
+            who_asks = f"{question.id:<4} {name_asker(question)} asks, {_format_seconds(question.age_ms / 1000)}"
             lines.append(WorkerScreenLine(f"{output.format_cell(who_asks)}: {excerpt(question.call)}", "bold yellow"))
         if not lines:
             return []
@@ -133,7 +138,7 @@ def _describe_active(rows: list[RunningTaskRow], width: int) -> list[WorkerScree
     columns = (
         _align([row.job.id for row in rows], width),
         _align([row.agent for row in rows], AGENT_WIDTH_MAX),
-        [f"{row.stage:<9} {_format_seconds(now_s - row.stage_began_s):>7}" for row in rows],
+        [f"{row.stage.label:<9} {_format_seconds(now_s - row.stage_began_s):>7}" for row in rows],
         _align([row.job.text for row in rows], min(width // 4, TITLE_WIDTH_MAX)),
         [excerpt(row.latest_line) for row in rows],
     )

@@ -207,11 +207,11 @@ class TaskLoop:
         if self._fatal_error:
             raise self._fatal_error
 
-    async def run_one(self, claim: Callable[[], dict[str, Any] | None]) -> None:
-        """Register, and run only the task that `claim` then starts for this instance, if it returns its JSON."""
+    async def run_one(self, claim: Callable[[str], dict[str, Any] | None]) -> None:
+        """Register, and run only the task that `claim` then starts for its instance id, if it returns its JSON."""
         self.throttle(jobs_max=0, is_awaited=False)
         await self._register()
-        if task_json := claim():
+        if task_json := claim(self.instance_id):
             self._claims.start(task_json)
         await self.run(until_empty=True)
 

@@ -20,6 +20,7 @@ from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.links import forge_lock_name
 from claudebench.work.leased_lock import LeasedLock
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
@@ -58,14 +59,15 @@ class ForgePoller:
         duties: Sequence[ForgeDuty],
         *,
         poll_s: float,
-        announce: Callable[[str, str], None],
+        emit: Emit,
+        on_recovery: Callable[[], None] = lambda: None,
     ) -> None:
-        self.on_recovery: Callable[[], None] = lambda: None
+        self._on_recovery = on_recovery
         self._client = client
         self._repository = repository
         self._duties = duties
         self._poll_s = poll_s
-        self._announce = announce
+        self._emit = emit
         self._is_due = asyncio.Event()
         self._has_polled = asyncio.Event()
         # With counts, a request that arrives during a pass gets another one.
@@ -172,14 +174,17 @@ class ForgePoller:
         """Announce the problems that are new, or that all have ended."""
         for kind, sentence in problems.items():
             if kind not in self._problems:
-                self._announce(
-                    "forge problem", f"{sentence.rstrip('.')} · running agents continue, and nothing is lost"
+                self._emit(
+                    ProgressEvent(
+                        ProgressKind.FORGE_PROBLEM,
+                        f"{sentence.rstrip('.')} · running agents continue, and nothing is lost",
+                    )
                 )
         if problems and not self._problems:
             self._failing_since_s = monotonic()
         elif self._problems and not problems:
-            self._announce("forge recovered", f"{self._repository.full_name} is available again")
-            self.on_recovery()
+            self._emit(ProgressEvent(ProgressKind.FORGE_RECOVERED, f"{self._repository.full_name} is available again"))
+            self._on_recovery()
         self._problems = problems
 
 

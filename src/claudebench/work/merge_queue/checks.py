@@ -13,6 +13,7 @@ from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import fit
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
     from asyncio import Future
@@ -40,9 +41,7 @@ class CheckedCommit(NamedTuple):
 class TreeChecker:
     """Runs a repository's check on commits, and keeps the latest result for each tree. All its series share it.
 
-    Args:
-        on_check: receives a description of each check that starts, and '' when it has ended.
-        on_pass: receives a pass on which work is about to build.
+    `on_pass` receives a pass on which work is about to build.
     """
 
     def __init__(
@@ -50,12 +49,12 @@ class TreeChecker:
         worktrees: Worktrees,
         replayer: Replayer,
         state_dir: Path,
-        on_check: Callable[[str], None],
+        emit: Emit,
         on_pass: Callable[[CheckResult], None],
     ) -> None:
         self._worktrees = worktrees
         self._replayer = replayer
-        self._on_check = on_check
+        self._emit = emit
         self._results = LocalNotes(state_dir / "checks", CheckResult)  # by digest
         self.on_pass = on_pass
         self.command = worktrees.project.check
@@ -96,13 +95,13 @@ class TreeChecker:
         """Run the check once. The caller must hold `turn`. Once a future is done, this raises `CheckAborted`."""
         if not self._worktrees.project.sandbox and load_sandbox_settings(self._worktrees.checkout.main).sandbox:
             raise MergeQueuePaused(SANDBOX_SWITCHED_ON)  # the commit can have the work of a sandboxed agent
-        self._on_check(description)
+        self._emit(ProgressEvent(ProgressKind.CHECKING, description))
         try:
             return await self._worktrees.run_check(commit, abort_on=abort_on)
         except SandboxNotStarted as error:
             raise MergeQueuePaused(f"The check did not run, because {error}") from None
         finally:
-            self._on_check("")
+            self._emit(ProgressEvent(ProgressKind.CHECK_ENDED))
 
     def save(self, digest: str, result: CheckResult) -> None:
         """Keep a result as the latest one of its tree."""

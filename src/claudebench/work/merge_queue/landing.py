@@ -22,9 +22,10 @@ from claudebench.work.merge_queue.replay import top_of
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader, WorkBase
 from claudebench.work.model import LANDED
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Collection, Sequence
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
@@ -41,15 +42,15 @@ class LandingSeries(Series):
         self,
         repository: Repository,
         client: AsyncClient,
-        announce: Callable[[str, str], None],
+        emit: Emit,
         server: AsyncCommands | None = None,
         *,
         holds_ci_files: bool = False,
     ) -> None:
-        """Create the series, as `Series` describes. `announce` receives an event, such as `evicted`, and a sentence."""
-        refs = LandingRefs(repository.git, repository.checkout.common_dir, repository.project, announce)
+        """Create the series, as `Series` describes."""
+        refs = LandingRefs(repository.git, repository.checkout.common_dir, repository.project, emit)
         super().__init__(repository, refs, client, server or client, holds_ci_files=holds_ci_files)
-        self._announce = announce
+        self._emit = emit
         self._reader = SeriesReader(repository.git, refs, self.records)
 
     async def read(self, *, strict: bool = True, target: str = "") -> SeriesView:
@@ -147,7 +148,7 @@ class LandingSeries(Series):
         for change in view.unproven:
             if await self.refs.keep_locally(change.saved_branch, change.commits[-1].id):
                 text = f"{change.name} was merged with other content. The original is saved on {change.saved_branch}."
-                self._announce("kept", text)
+                self._emit(ProgressEvent(ProgressKind.KEPT, text))
         # An edited squash is only recognised as a whole, so record its merges and probable merges together.
         # If the host has deleted the branch, a second read would take the unrecorded ones for removed by hand.
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
@@ -165,7 +166,11 @@ class LandingSeries(Series):
             change = removal.change
             if change.id in pending:
                 await self.refs.keep_locally(change.saved_branch, change.commits[-1].id)
-                self._announce("drop", f"{change.name} is dropped · its work is saved on {change.saved_branch}")
+                self._emit(
+                    ProgressEvent(
+                        ProgressKind.DROP, f"{change.name} is dropped · its work is saved on {change.saved_branch}"
+                    )
+                )
         for change_id in pending:
             await self.records.finish_drop(change_id, is_merged=change_id in merged)
 
@@ -238,7 +243,7 @@ class LandingSeries(Series):
         outcomes = [removal.change.outcome(removal.state, removal.reason) for removal in unrecorded]
         await self.records.record([*findings, *outcomes])
         for removal in unrecorded:
-            self._announce(removal.state, _describe_removal(removal))
+            self._emit(ProgressEvent(ProgressKind.REMOVED, _describe_removal(removal), state=removal.state))
 
 
 def _list_merged(view: SeriesView) -> set[str]:

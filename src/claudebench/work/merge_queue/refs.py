@@ -17,9 +17,10 @@ from claudebench.errors import Conflict, Stale
 from claudebench.work.git import lfs
 from claudebench.work.git.command import Git, GitError
 from claudebench.work.model import LANDED
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator
 
     from claudebench.base.machine.project import Project
     from claudebench.client.records.change import CheckResult
@@ -105,13 +106,11 @@ class Tips(NamedTuple):
 class LandingRefs:
     """The refs of the landing branch and the target. With a remote, the local landing branch is only a copy."""
 
-    def __init__(
-        self, git: Git, common_dir: Path, project: Project, announce: Callable[[str, str], None], branch: str = LANDED
-    ) -> None:
+    def __init__(self, git: Git, common_dir: Path, project: Project, emit: Emit, branch: str = LANDED) -> None:
         """Derive the ref names. `common_dir` is the `.git` directory that all worktrees of the repository share."""
         self.branch = branch
         self._git = git
-        self._announce = announce
+        self._emit = emit
         self._common_dir = common_dir
         self._remote = project.remote  # such as `origin`; '' if work lands in this repository only
         self._target_branch = project.target  # the user's branch for which the work is meant, such as `main`
@@ -232,7 +231,7 @@ class LandingRefs:
         """Save a tip of the landing branch whose commits would otherwise be lost, and report that to the user."""
         branch = f"claudebench/kept-{commit[:8]}"
         if await self.keep_locally(branch, commit):
-            self._announce("kept", f"{cause}. Its former state is saved on {branch}.")
+            self._emit(ProgressEvent(ProgressKind.KEPT, f"{cause}. Its former state is saved on {branch}."))
 
     async def fetch_saved(self, branch: str) -> None:
         """Fetch a branch that another machine has saved, if the remote has it."""

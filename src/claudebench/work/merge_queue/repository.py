@@ -18,6 +18,7 @@ from claudebench.work.merge_queue.refs import name_ref, name_state_dir, name_tar
 from claudebench.work.merge_queue.replay import Replayer
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
 from claudebench.work.model import DIFF_BYTES_MAX, RoundState
+from claudebench.work.progress import Emit, ignore_progress
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -94,10 +95,10 @@ class Repository:
 
 def open_repository(
     worktrees: Worktrees,
-    on_check: Callable[[str], None] = lambda _: None,
+    emit: Emit = ignore_progress,
     on_pass: Callable[[CheckResult], None] = lambda _: None,
 ) -> Repository:
-    """Return the repository of some worktrees. `TreeChecker` describes the callbacks."""
+    """Return the repository of some worktrees. `TreeChecker` describes `on_pass`."""
     checkout = worktrees.checkout
     git = Git(checkout.top, OPTIONS)
     replayer = Replayer(git)
@@ -108,7 +109,7 @@ def open_repository(
         project=worktrees.project,
         git=git,
         replayer=replayer,
-        checker=TreeChecker(worktrees, replayer, state_dir, on_check, on_pass),
+        checker=TreeChecker(worktrees, replayer, state_dir, emit, on_pass),
         screener=_create_screener(checkout, worktrees.project),
         state_dir=state_dir,
         conversations=LocalNotes(state_dir / "conversations", RoundState),

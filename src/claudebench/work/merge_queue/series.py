@@ -9,7 +9,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack, asynccontextmanager
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -36,16 +36,6 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView, WorkBase
     from claudebench.work.worktrees.worktrees import Worktree
-
-
-class QueueReporter(Protocol):
-    """The receiver of a merge queue's progress."""
-
-    def set_check(self, description: str) -> None:
-        """Show what is being checked, such as `t-2 and t-3`. The description is '' when the check has ended."""
-
-    def announce(self, event: str, text: str) -> None:
-        """Report an event, such as `evicted`, with a sentence for the user."""
 
 
 class NewRevision(NamedTuple):

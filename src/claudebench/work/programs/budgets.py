@@ -15,9 +15,10 @@ from claudebench.client.generated.types import BudgetCheck, BudgetUse, UsageRow
 from claudebench.client.worker.job import AskUser, Job, Paused
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.programs.pool import wait_forever
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Awaitable, Iterable
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.work.programs.pool import ProgramPool
@@ -35,7 +36,7 @@ class WorkerBudgets:
     """Tracks the usage of a worker's tasks, and stops their programs when a budget is used up.
 
     `amount` is the budget of this run, such as `10usd`. `next_step` is the command with which the user continues after
-    it. `announce` receives an event's name and a text for the user.
+    it.
     """
 
     def __init__(
@@ -44,13 +45,13 @@ class WorkerBudgets:
         pool: ProgramPool,
         amount: str | None,
         next_step: str,
-        announce: Callable[[str, str], None],
+        emit: Emit,
     ) -> None:
         self._client = client
         self._pool = pool
         self._run_budget = None if amount is None else Amount.parse(amount)
         self._run_budget_text = amount or ""
-        self._announce = announce
+        self._emit = emit
         self._announced: deque[str] = deque(maxlen=TASKS_MAX)
         self._unfinished: set[str] = set()  # tasks whose last requests the server may not have counted yet
         self._next_step = next_step
@@ -64,7 +65,7 @@ class WorkerBudgets:
         for program in programs:
             if not program.agent and program.name not in agents and await self._has_budget():
                 condition = "unless it starts an agent that claudebench init has set up"
-                self._announce("budget", f"The budget cannot stop {program.name}, {condition}")
+                self._emit(ProgressEvent(ProgressKind.BUDGET, f"The budget cannot stop {program.name}, {condition}"))
 
     async def finish(self, job: Job, program: Program, ending: Ending) -> None:
         """Wait until the requests of a program that has exited are counted. Under a budget, report if it had none."""
@@ -163,7 +164,7 @@ class WorkerBudgets:
         for notice in reply.uncounted:
             if notice not in self._announced:
                 self._announced.append(notice)
-                self._announce("budget", notice)
+                self._emit(ProgressEvent(ProgressKind.BUDGET, notice))
         return reply
 
     async def _has_budget(self) -> bool:

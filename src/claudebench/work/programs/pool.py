@@ -24,6 +24,7 @@ from claudebench.client.worker.job import Paused, to_utf8
 from claudebench.client.worker.outcome import log
 from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.work.programs.program import last_line
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
@@ -100,15 +101,15 @@ class PublishedPause(NamedTuple):
 
 
 class ProgramPool:
-    """The programs of a worker. `on_event` receives `paused` or `resumed`, and a sentence for the user."""
+    """The programs of a worker."""
 
-    def __init__(self, programs: Sequence[Program], client: AsyncClient, on_event: Callable[[str, str], None]) -> None:
+    def __init__(self, programs: Sequence[Program], client: AsyncClient, emit: Emit) -> None:
         self._states = {program: ProgramState(program) for program in programs}
         self._defaults = list(self._states.values())  # for tasks that choose no agent
         self._published: PublishedPause | None = PublishedPause()  # what the server has; None if unknown
         self._publishing = asyncio.Lock()
         self._client = client
-        self._on_event = on_event
+        self._emit = emit
         self._task_loop: TaskLoop | None = None  # set by `control`
         self._has_ended = False  # whether `control` has ended
         self._queue_pause_reason = ""  # why no program may run, such as a used-up budget; '' if they may
@@ -236,7 +237,7 @@ class ProgramPool:
         if self._has_ended:
             return
         if reason != self._queue_pause_reason:
-            self._on_event("paused", reason)
+            self._emit(ProgressEvent(ProgressKind.PAUSED, reason))
         self._queue_pause_reason = reason
         self._on_resume = on_resume
         if self._queue_pause_task:
@@ -260,7 +261,7 @@ class ProgramPool:
             self._queue_pause_reason = ""
             self._queue_pause_task = None
             self._on_resume()
-            self._on_event("resumed", "the queue continues")
+            self._emit(ProgressEvent(ProgressKind.RESUMED, "the queue continues"))
             self._update_claim_limit()
 
     def _pause_for_limit(self, state: ProgramState, resets_at: float) -> None:
@@ -308,7 +309,7 @@ class ProgramPool:
             if active := [other.program.name for other in self._defaults if not other.reason]:
                 verb = "continues" if len(active) == 1 else "continue"
                 message += f"; {join_names(active)} {verb}"
-            self._on_event("paused", message)
+            self._emit(ProgressEvent(ProgressKind.PAUSED, message))
         self._update_claim_limit()
 
     def _resume(self, state: ProgramState) -> None:
@@ -318,7 +319,7 @@ class ProgramPool:
             state.failures = 0
             state.pauses = 0
             state.probe_began = 0
-            self._on_event("resumed", f"{state.program.name} continues")
+            self._emit(ProgressEvent(ProgressKind.RESUMED, f"{state.program.name} continues"))
             self._update_claim_limit()
 
     def _update_claim_limit(self) -> None:

@@ -39,6 +39,7 @@ from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
 from claudebench.work.programs.sandbox.policy import SandboxAccess
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind, ignore_progress
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -61,7 +62,7 @@ PARTS_COMPLETED = "Its parts are completed."
 
 
 class ProgramOutput:
-    """The output of one program. `on_line` receives the latest line.
+    """The output of one program. Its latest line is emitted.
 
     `read` translates or omits each line. Without it, all lines are stored as they are, with the given `kind`.
     """
@@ -69,12 +70,12 @@ class ProgramOutput:
     def __init__(
         self,
         job: Job,
-        on_line: Callable[[Job, str], None],
+        emit: Emit,
         read: Callable[[str], list[OutputText]] | None = None,
         kind: OutputKind = "log",
     ) -> None:
         self._job = job
-        self._on_line = on_line
+        self._emit = emit
         self._read = read or (lambda line: [OutputText(kind, line)])
         self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
         self._incomplete_line = ""
@@ -104,7 +105,7 @@ class ProgramOutput:
         """Display a text's last line, and append the text to the task's output until this program's share is used."""
         self._tail = f"{self._tail}\n{text}"[-END_CHARACTERS_MAX:]
         if line := last_line(self._job.mask(self._tail)):
-            self._on_line(self._job, line)
+            self._emit(ProgressEvent(ProgressKind.OUTPUT, line, self._job))
         if self._log_bytes_left >= 0:
             self._log_bytes_left -= len(text.encode()) + 1
             self._job.log(text if self._log_bytes_left >= 0 else CUT, kind)
@@ -138,7 +139,6 @@ class ProgramRunner:
     Args:
         variables: environment variables of the program, besides those about its task.
         timeout_s: the time limit of one run. The task's own timeout also applies.
-        on_line: receives the latest line of output.
         budgets: None if the programs use no model.
     """
 
@@ -146,7 +146,7 @@ class ProgramRunner:
     client: AsyncClient
     variables: Mapping[str, str] = field(default_factory=dict)
     timeout_s: float | None = None
-    on_line: Callable[[Job, str], None] = lambda _job, _line: None
+    emit: Emit = ignore_progress
     budgets: WorkerBudgets | None = None
 
     @property
@@ -226,7 +226,7 @@ class ProgramRunner:
                 limit.reschedule(0)  # some agents would wait for the reset, and keep the task
             return pieces
 
-        output = ProgramOutput(job, self.on_line, read)
+        output = ProgramOutput(job, self.emit, read)
         is_running = True
         budget_watcher = None
         try:

@@ -20,10 +20,11 @@ from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.target import TargetMerger
 from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, excerpt_output, fit, list_names, quote_output
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.review.repository import digest_from_git, read_reviewed_series
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable
+    from collections.abc import AsyncIterator, Iterable
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.work.merge_queue.landing import LandingSeries
@@ -40,13 +41,10 @@ FAILURES = (ClaudeBenchError, GitError, MergeQueuePaused, OSError)
 
 @asynccontextmanager
 async def executing_decisions(
-    repository: Repository, landing: LandingSeries, client: AsyncClient, announce: Callable[[str, str], None]
+    repository: Repository, landing: LandingSeries, client: AsyncClient, emit: Emit
 ) -> AsyncIterator[DecisionExecutor]:
-    """Carry out the user's waiting and new decisions during the block. Its normal end waits for a running merge.
-
-    `announce` receives an event, such as `merge`, and a sentence for the user.
-    """
-    executor = DecisionExecutor(repository, landing, client, announce)
+    """Carry out the user's waiting and new decisions during the block. Its normal end waits for a running merge."""
+    executor = DecisionExecutor(repository, landing, client, emit)
     await executor.renew_lease()
     loops = [asyncio.create_task(loop()) for loop in (executor.run_passes, executor.follow_events, executor.keep_alive)]
     try:
@@ -63,13 +61,11 @@ async def executing_decisions(
 class DecisionExecutor:
     """Decides when a pass is due, and reports to the server that this process is alive."""
 
-    def __init__(
-        self, repository: Repository, landing: LandingSeries, client: AsyncClient, announce: Callable[[str, str], None]
-    ) -> None:
+    def __init__(self, repository: Repository, landing: LandingSeries, client: AsyncClient, emit: Emit) -> None:
         self._repository = repository
         self._landing = landing
         self._client = client
-        self._announce = announce
+        self._emit = emit
         self._id = secrets.token_hex(8)
         self._lease = ExecutorLease(user="", merge_clone="", position="")
         self._is_due = asyncio.Event()
@@ -130,11 +126,13 @@ class DecisionExecutor:
             self._is_due.clear()
             self._needs_retry = False
             try:
-                await DecisionPass(self._repository, self._landing, self._lease, self._announce).run()
+                await DecisionPass(self._repository, self._landing, self._lease, self._emit).run()
             except TEMPORARY_ERRORS:
                 self._needs_retry = True
             except Exception as error:  # noqa: BLE001 - later decisions still need an executor
-                self._announce("review", f"the changes under review could not be updated: {error}")
+                self._emit(
+                    ProgressEvent(ProgressKind.REVIEW, f"the changes under review could not be updated: {error}")
+                )
             if not self._is_due.is_set():
                 self._is_idle.set()
 
@@ -153,14 +151,12 @@ class DecisionExecutor:
 class DecisionPass:
     """One pass over the series. It carries out all decisions that wait for this clone."""
 
-    def __init__(
-        self, repository: Repository, landing: LandingSeries, lease: ExecutorLease, announce: Callable[[str, str], None]
-    ) -> None:
+    def __init__(self, repository: Repository, landing: LandingSeries, lease: ExecutorLease, emit: Emit) -> None:
         self._repository = repository
         self._landing = landing
         self._merger = TargetMerger(repository, landing)
         self._lease = lease
-        self._announce = announce
+        self._emit = emit
         self._clone = landing.refs.local_series
 
     async def run(self) -> None:
@@ -204,7 +200,7 @@ class DecisionPass:
             except FAILURES as error:
                 problem = self._describe_failure(error)
                 await self._landing.records.finish_merge(_to_claims(requests), problem)
-                self._announce("merge failed", problem)
+                self._emit(ProgressEvent(ProgressKind.MERGE_FAILED, problem))
 
     async def _merge(self, view: SeriesView, requests: list[ChangeRecord]) -> None:
         start = await self._merger.read_start(view)
@@ -223,9 +219,9 @@ class DecisionPass:
         text = f"merged {list_names([change.name for change in result.changes])} into {self._repository.project.target}"
         if self._repository.project.remote:
             text += f" · {self._repository.project.target} is not pushed to {self._repository.project.remote} yet"
-        self._announce("merge", text)
+        self._emit(ProgressEvent(ProgressKind.MERGE, text))
         if result.problem:
-            self._announce("review", result.problem)
+            self._emit(ProgressEvent(ProgressKind.REVIEW, result.problem))
 
     async def _require_as_read(self, view: SeriesView, requests: list[ChangeRecord]) -> None:
         """Raise `Conflict` unless git has exactly the approved changes. Records that differ get git's diff."""

@@ -23,12 +23,13 @@ from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
     from claudebench.client.client import Client
     from claudebench.work.merge_queue.landing import LandingSeries
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
+    from claudebench.work.progress import Emit
 
 PAGES_MAX = 20  # of a list; a page has at most 1 MiB
 
@@ -97,14 +98,14 @@ class NamedChange(NamedTuple):
         return str(self.task["id"]) if self.task else self.id
 
 
-async def open_saved_repository(directory: Path, client: Client, on_check: Callable[[str], None]) -> Repository:
+async def open_saved_repository(directory: Path, client: Client, emit: Emit) -> Repository:
     """Return a repository with its saved settings. Raise `SettingsError` if `claudebench work` never ran there."""
     checkout = await open_checkout(directory)
     settings = project.load(checkout.main)
     if not settings:
         raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
     await withhold_tokens_from_review(as_async(client))
-    return open_repository(Worktrees(checkout, settings), on_check)
+    return open_repository(Worktrees(checkout, settings), emit)
 
 
 async def read_reviewed_series(repository: Repository, landing: LandingSeries) -> ReviewedSeries:

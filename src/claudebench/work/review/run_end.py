@@ -16,10 +16,11 @@ from claudebench.errors import ClaudeBenchError
 from claudebench.work.forge.links import link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import TAKEN_OVER
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.review.waiting import ChangeGroup, MissingAgentQueue, RunSummary, count_waiting
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.records.pull_request import PullRequestRecord
@@ -35,21 +36,18 @@ TASKS_MAX = 100
 class RunEndReporter:
     """Reports what waits for the user when a worker has run out of tasks.
 
-    `show` prints a line, and `report` receives a task's id, an event and a text.
-    For a worker that stays, the next task begins a new run.
+    For a worker that stays, the next task begins a new run. `keeps_polling` means that the idle worker still follows a
+    forge, so it must not seem to have exited.
     """
 
-    def __init__(
-        self, client: AsyncClient, show: Callable[[str], None], report: Callable[[str, str, str], None]
-    ) -> None:
+    def __init__(self, client: AsyncClient, emit: Emit, *, keeps_polling: bool = False) -> None:
         self._client = client
-        self._report_task = report
-        self._show = show
+        self._emit = emit
         self._member: str | None = None  # the user for whom the worker runs; its first task shows that
         self._began_s = monotonic()
         self._worked_s: float | None = None  # when the last attempt ended, unless that has been reported
         self._has_reported = False
-        self.keeps_polling = False  # the idle worker still follows a forge, so it must not seem to have exited
+        self._keeps_polling = keeps_polling
 
     def record_attempt(self, job: Job) -> None:
         """Record that an attempt has just ended."""
@@ -67,8 +65,8 @@ class RunEndReporter:
 
     async def finish(self, *, is_stopped: bool) -> None:
         """Report the end of the worker, unless there is no news. The user who has stopped it needs no notification."""
-        if self.keeps_polling:  # its reports so far have not listed the pull requests
-            self.keeps_polling = False
+        if self._keeps_polling:  # its reports so far have not listed the pull requests
+            self._keeps_polling = False
             self._has_reported = False
         if self._worked_s is not None or not self._has_reported:
             with suppress(ClaudeBenchError):
@@ -95,12 +93,12 @@ class RunEndReporter:
         if notifies and worked_s is not None:
             idle_ms = round((monotonic() - worked_s) * 1000)
             await self._client.call("change.end_run", summary=summary, idleMs=idle_ms, timeout_s=REPLY_WITHIN_S)
-        headline = "agents are idle, and polling continues" if self.keeps_polling else "the run has ended"
-        self._show(f"{headline}: {summary.describe()}")
-        if pull_requests and not self.keeps_polling:
+        headline = "agents are idle, and polling continues" if self._keeps_polling else "the run has ended"
+        self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{headline}: {summary.describe()}"))
+        if pull_requests and not self._keeps_polling:
             await self._show_pull_requests(pull_requests)
         for tasks in unserved:
-            self._show(f"{tasks.describe()}; type: {tasks.command}")
+            self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{tasks.describe()}; type: {tasks.command}"))
         self._has_reported = True
         if self._worked_s == worked_s:
             self._worked_s = None
@@ -109,10 +107,10 @@ class RunEndReporter:
     async def _show_pull_requests(self, records: list[PullRequestRecord]) -> None:
         tasks = await read_open_tasks(self._client)
         for record in records:
-            self._report_task(record.task_id, "waits", link_pull_request(record).describe())
+            self._emit(ProgressEvent(ProgressKind.WAITS, link_pull_request(record).describe(), subject=record.task_id))
             for task in tasks:
                 if record.task_id in task.depends_on:
-                    self._report_task(task.id, "waits", f"until {record.task_id} is merged")
+                    self._emit(ProgressEvent(ProgressKind.WAITS, f"until {record.task_id} is merged", subject=task.id))
 
     async def _read_problems(
         self, pull_requests: list[PullRequestRecord]

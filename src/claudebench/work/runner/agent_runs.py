@@ -31,6 +31,7 @@ from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, R
 from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import TaskInterrupted
+from claudebench.work.progress import ProgressKind
 from claudebench.work.runner.changed_files import reporting_changed_files
 from claudebench.work.runner.prompts import (
     IN_PULL_REQUEST,
@@ -95,7 +96,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     worktree.state.is_reworded = bool(message) and is_marked and attempt.change.awaits_revision
     worktree.state.summary = summary
     if call := ending.report.waited_for:  # the agent has finished without it, and may not mention that
-        attempt.reporter.report(attempt.job, "not approved", call)
+        attempt.report(ProgressKind.NOT_APPROVED, call)
         attempt.job.note(f"Nobody approved this call, so it did not run: {call}")
 
 
@@ -222,8 +223,8 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     state.conversation = conversation
     worktree.save_state()
     stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING
-    attempt.reporter.set_stage(job, stage, program.name)
-    job.note(f"{program.name} starts {stage}")
+    attempt.show_stage(stage, program.name)
+    job.note(f"{program.name} starts {stage.label}")
     try:
         with worktree.files.protect_settings(is_for_agent=True):
             async with reporting_changed_files(attempt, worktree):

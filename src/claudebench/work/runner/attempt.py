@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal, Protocol, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 import msgspec
 
 from claudebench.base.identity import member_of
 from claudebench.client.generated.types import InstructionProgress, NewTask, Task
 from claudebench.work.model import WorkerMetadata, read_metadata
+from claudebench.work.progress import (
+    LABELS,
+    Emit,
+    ProgressEvent,
+    ProgressKind,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,19 +31,6 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
 
 
-class TaskReporter(Protocol):
-    """The receiver of a task's progress through the merge queue."""
-
-    def set_stage(self, job: Job, stage: TaskStage, agent: str = "") -> None:
-        """Show what a task is doing or waiting for. `agent` is the program that works on it, if one does."""
-
-    def report(self, job: Job, event: str, text: str) -> None:
-        """Report an event of a task, such as a conflict."""
-
-    def announce(self, event: str, text: str) -> None:
-        """Report an event that belongs to no task."""
-
-
 @dataclass(slots=True, kw_only=True)
 class CodingAttempt:
     """A task that this worker holds. Its writes to the server raise `TaskInterrupted` once that is no longer so."""
@@ -50,7 +43,7 @@ class CodingAttempt:
     lander: BatchLander
     hooks: CommitHooks
     slots: AgentSlots
-    reporter: TaskReporter
+    emit: Emit
     reply: str = ""  # to the reviewers of a pull request, once the revision has landed
 
     @property
@@ -76,6 +69,19 @@ class CodingAttempt:
         """The metadata key of the planned parts. Each member has their own, so nobody creates another's plan."""
         member = member_of(self.job.task.assigned_to or "")
         return "parts" if member == (self.job.task.member or "") else f"parts:{member}"
+
+    def report(self, kind: ProgressKind, text: str) -> None:
+        """Report an event of this attempt, such as a conflict."""
+        self.emit(ProgressEvent(kind, text, self.job))
+
+    def report_and_log(self, kind: ProgressKind, text: str) -> None:
+        """Report an event, and also keep it in the task's output."""
+        self.report(kind, text)
+        self.job.note(f"{LABELS[kind]}: {text}")
+
+    def show_stage(self, stage: TaskStage, agent: str = "") -> None:
+        """Show what the task is doing or waiting for. `agent` is the program that works on it, if one does."""
+        self.emit(ProgressEvent(ProgressKind.STAGE, job=self.job, stage=stage, agent=agent))
 
     async def save_parts(self, parts: list[NewTask] | None) -> None:
         """Store the planned subtasks on the server, where a later attempt finds them."""

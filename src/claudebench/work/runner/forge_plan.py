@@ -20,6 +20,7 @@ from claudebench.work.forge.api.model import ForgeError, ForgeThread
 from claudebench.work.forge.pulls.branches import find_remote
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import NETWORK_S, NO_PROMPTS, LandingRefs, MergeQueuePaused
+from claudebench.work.progress import ignore_progress
 from claudebench.work.runner.project.choice import RemoteTarget
 
 if TYPE_CHECKING:
@@ -132,7 +133,7 @@ async def _prepare_target(checkout: Checkout, remote: str, branch: str, *, is_sa
             f"This clone's work is meant for {branch}, which {remote} lacks; "
             f"push that branch, or change `target` in {projects_file()}."
         )
-    refs = LandingRefs(git, checkout.common_dir, Project(target=branch, remote=remote), announce=lambda *_: None)
+    refs = LandingRefs(git, checkout.common_dir, Project(target=branch, remote=remote), ignore_progress)
     commit = await refs.fetch_target()
     try:
         await refs.require_push_access(commit)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import aclosing, asynccontextmanager
+from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.work.forge.api.discovery import open_forge
@@ -18,27 +18,69 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.runner.queues import PullRequestMode
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator
 
     from claudebench.client.worker.task_loop import TaskLoop
+    from claudebench.work.forge.api.model import Forge
     from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.progress import Emit
     from claudebench.work.runner.forge_plan import ForgePlan
-    from claudebench.work.runner.queues import SeriesQueues
+    from claudebench.work.runner.runner import MergeQueueRunner
 
 BUSY_POLL_S = 0.2
 
 
-class ForgeRun:
-    """Keeps a run from ending before the forge has its results."""
+class ForgeConnection(NamedTuple):
+    """An open forge. `user` is a client of our server with the personal token of `member`."""
 
-    def __init__(
-        self, plan: ForgePlan, poller: ForgePoller, pulls: PullRequestSync, records: PullRequestRecords
-    ) -> None:
-        self.poller = poller
+    plan: ForgePlan
+    forge: Forge
+    user: AsyncClient
+    member: str
+
+    @property
+    def mode(self) -> PullRequestMode | None:
+        """Where new tasks get their pull requests, if they do."""
+        return PullRequestMode(self.plan.repository.key, self.user) if self.plan.options.opens_pull_requests else None
+
+
+@asynccontextmanager
+async def connect_forge(plan: ForgePlan, clone: Repository, client: AsyncClient) -> AsyncIterator[ForgeConnection]:
+    """Keep the connections to the forge, and to our server as the user, open during the block."""
+    await remember_repository(clone.git, plan.repository, plan.repository_id, client.workspace)
+    plan = replace(plan, repository=await with_former_key(clone.git, plan.repository))
+    user = AsyncClient(**client.options() | {"token": plan.user_token})
+    async with user, open_forge(clone.git, plan.remote) as forge:
+        yield ForgeConnection(plan, forge, user, (await user.member.get_own()).member)
+
+
+class ForgeRun:
+    """Polls the forge, and keeps a run from ending before the forge has its results."""
+
+    def __init__(self, connection: ForgeConnection, runner: MergeQueueRunner, emit: Emit) -> None:
+        plan, forge, user, member = connection
+        options = plan.options
         self._plan = plan
-        self._pulls = pulls
-        self._records = records
+        self._records = PullRequestRecords(user)
         self._has_worked = False
+        self._pulls = PullRequestSync(
+            user, forge, runner.queues.branches, emit, options.open_max, on_ready=self._request_pass
+        )
+        issues = IssueSync(forge, user, label=options.label, mask=runner.repository.screener.mask, emit=emit)
+        label = (options.label or "").casefold()
+        duties = [ForgeDuty(forge_lock_name("issues", plan.repository.key, member, label), issues.run_pass)]
+        if options.opens_pull_requests:
+            duties.append(ForgeDuty(forge_lock_name("pulls", plan.repository.key, member), self._pulls.run_pass))
+        self.poller = ForgePoller(
+            runner.programs.client, plan.repository, duties, poll_s=plan.poll_s, emit=emit, on_recovery=runner.retry_now
+        )
+
+    async def aclose(self) -> None:
+        """Stop the checks of pull requests that run in the background."""
+        await self._pulls.aclose()
+
+    def _request_pass(self) -> None:
+        self.poller.request_full_pass()
 
     def record_attempt(self) -> None:
         """Record that an attempt has ended, so that the forge may be behind."""
@@ -62,35 +104,3 @@ class ForgeRun:
         records = await self._records.list_active(self._plan.repository.key, writable=True)
         is_at_limit = sum(bool(record.number) for record in records) >= self._plan.options.open_max
         return is_at_limit or all(record.number for record in records if record.is_ready)
-
-
-@asynccontextmanager
-async def open_forge_run(
-    plan: ForgePlan,
-    clone: Repository,
-    queues: SeriesQueues,
-    client: AsyncClient,
-    *,
-    report: Callable[[str, str, str], None],
-    announce: Callable[[str, str], None],
-) -> AsyncIterator[ForgeRun]:
-    """Connect the merge queues to the forge."""
-    await remember_repository(clone.git, plan.repository, plan.repository_id, client.workspace)
-    plan = replace(plan, repository=await with_former_key(clone.git, plan.repository))
-    options = plan.options
-    repository = plan.repository.key
-    user_client = AsyncClient(**client.options() | {"token": plan.user_token})
-    async with user_client, open_forge(clone.git, plan.remote) as forge:
-        member = (await user_client.member.get_own()).member
-        queues.branches.forge = forge
-        issues = IssueSync(forge, user_client, label=options.label, mask=clone.screener.mask, report=report)
-        pulls = PullRequestSync(user_client, forge, queues.branches, report, options.open_max)
-        label = (options.label or "").casefold()
-        duties = [ForgeDuty(forge_lock_name("issues", repository, member, label), issues.run_pass)]
-        if options.opens_pull_requests:
-            queues.mode = PullRequestMode(repository, user_client)
-            duties.append(ForgeDuty(forge_lock_name("pulls", repository, member), pulls.run_pass))
-        poller = ForgePoller(client, plan.repository, duties, poll_s=plan.poll_s, announce=announce)
-        pulls.on_ready = poller.request_full_pass
-        async with aclosing(pulls):
-            yield ForgeRun(plan, poller, pulls, PullRequestRecords(user_client))

@@ -15,16 +15,18 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.programs.runner import TaskInterrupted
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.generated.types import Task
     from claudebench.client.records.pull_request import PullRequestRecord
+    from claudebench.work.forge.api.model import Forge
     from claudebench.work.forge.pulls.branches import PullRequestBranches
     from claudebench.work.merge_queue.checks import CheckedCommit
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.series import Series
+    from claudebench.work.progress import Emit
 
 
 ASSIGN_RETRY_S = 10
@@ -58,26 +60,29 @@ class SeriesQueues:
     """The series of one process. `landing` is the landing branch, and `lander` is its lander.
 
     With `mode`, new tasks get pull requests. A task that already has a series stays there in any case.
+    `forge` is as for `PullRequestBranches`.
     """
 
     def __init__(
         self,
         repository: Repository,
         client: AsyncClient,
-        announce: Callable[[str, str], None],
+        emit: Emit,
         server: AsyncCommands,
         *,
         agents: int = 1,
-        opens_pull_requests: bool = False,
+        mode: PullRequestMode | None = None,
+        forge: Forge | None = None,
     ) -> None:
         # Work that builds on the landing branch stays there, and is pushed with it.
-        holds_ci_files = opens_pull_requests and bool(repository.project.remote)
-        self.landing = LandingSeries(repository, client, announce, server, holds_ci_files=holds_ci_files)
+        holds_ci_files = bool(mode and repository.project.remote)
+        self.landing = LandingSeries(repository, client, emit, server, holds_ci_files=holds_ci_files)
         self.lander = BatchLander(repository, self.landing, agents)
-        self.mode: PullRequestMode | None = None
+        self.mode = mode
+        self._forge = forge
         self._repository = repository
         self._client = client
-        self._announce = announce
+        self._emit = emit
         self._server = server
         self._agents = agents
         self._landers: dict[str, SharedLander] = {}  # by series
@@ -87,7 +92,7 @@ class SeriesQueues:
         """The branches of the pull requests."""
         from claudebench.work.forge.pulls.branches import PullRequestBranches  # noqa: PLC0415 - only with a forge
 
-        return PullRequestBranches(self._repository, self._client, self._announce, self._server)
+        return PullRequestBranches(self._repository, self._client, self._emit, self._server, self._forge)
 
     async def verify(self, trial: CheckedCommit | None = None) -> CheckedSeries:
         """Make sure that new tasks can land, as `LandingSeries.verify` does."""

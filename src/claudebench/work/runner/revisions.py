@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 
 from claudebench.base.agent_choice import is_same_agent
 from claudebench.work.programs.program import Unguarded
+from claudebench.work.progress import ProgressEvent, ProgressKind, ProgressView
 from claudebench.work.review.executor import FAILURES
 from claudebench.work.review.items import NO_WORKER_REASONS
-from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, run_one_task
+from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, open_worker
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.programs.program import Program
-    from claudebench.work.runner.worker import WorkerReporter
     from claudebench.work.worktrees.worktrees import Worktrees
 
 
@@ -36,7 +36,7 @@ class RejectionReviser:
     repository: Repository
     worktrees: Worktrees
     find_agent: Callable[[str], Program]
-    reporter: WorkerReporter
+    view: ProgressView
     rejected: asyncio.Queue[str] = field(default_factory=asyncio.Queue)
 
     async def run(self) -> None:
@@ -46,7 +46,9 @@ class RejectionReviser:
             try:
                 await self._revise(change_id)
             except (*FAILURES, Unguarded) as error:
-                self.reporter.announce("not revised", f"a revision waits for `claudebench work`: {error}")
+                self.view.emit(
+                    ProgressEvent(ProgressKind.NOT_REVISED, f"a revision waits for `claudebench work`: {error}")
+                )
 
     async def _revise(self, change_id: str) -> None:
         client = self.client
@@ -60,7 +62,9 @@ class RejectionReviser:
         # A custom command is not saved. Its agent's preset is no substitute, because it may permit more.
         last_run = self.repository.conversations.get(change_id)
         if not last_run or not last_run.has_preset:
-            self.reporter.announce("not revised", f"{change.task_id} waits for `claudebench work` to revise it")
+            self.view.emit(
+                ProgressEvent(ProgressKind.NOT_REVISED, f"{change.task_id} waits for `claudebench work` to revise it")
+            )
             return
         task = await client.task.get(change.task_id)
         chosen = task.agent or last_run.agent
@@ -73,4 +77,6 @@ class RejectionReviser:
             timeout_s=AGENT_TIMEOUT_H * 3600,
             until_empty=True,
         )
-        await run_one_task(client, plan, change.task_id, self.reporter)
+        async with open_worker(client, plan, self.view, only_task=change.task_id) as worker:
+            with self.view.show():
+                await worker.run()  # cancelling this releases the task

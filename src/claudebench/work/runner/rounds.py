@@ -34,6 +34,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
+from claudebench.work.progress import ProgressKind
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
 from claudebench.work.runner.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
@@ -63,6 +64,13 @@ REPAIRS_MAX = 5  # agent runs for repairs of any kind, after which the user is a
 SHARED_REPAIRS_MAX = 2  # after this many, other changes wait until the next repair has landed
 SUBMISSIONS_MAX = 20  # in one attempt; then the task lets the others finish first
 CONFLICT_DELAY_S = 60
+FEEDBACK_KINDS = {
+    "conflict": ProgressKind.CONFLICT,
+    "stopped": ProgressKind.STOPPED,
+    "hook failed": ProgressKind.HOOK_FAILED,
+    "check failed": ProgressKind.CHECK_FAILED,
+    "push refused": ProgressKind.PUSH_REFUSED,
+}
 
 
 class InstructionWaiting(Exception):
@@ -131,7 +139,7 @@ class TaskRounds:
         if self._state.phase is not RoundPhase.WRITE and await self._has_unread_instruction():
             self._state.is_from_user = False
             self._enter(RoundPhase.WRITE, self._state.feedback)
-            self._report_and_log("instruction", f"{self._back_with_agent}, to read your comment")
+            self._attempt.report_and_log(ProgressKind.INSTRUCTION, f"{self._back_with_agent}, to read your comment")
 
     async def _resume(self) -> None:
         """Choose the first phase from what has happened to the task and its change since the last attempt."""
@@ -162,7 +170,7 @@ class TaskRounds:
 
     async def _wait_for_repair_turn(self, repair_turn: AsyncExitStack, hold: RepairHold) -> None:
         attempt = self._attempt
-        attempt.reporter.set_stage(self._job, TaskStage.WAITING_FOR_REPAIR)
+        attempt.show_stage(TaskStage.WAITING_FOR_REPAIR)
         is_exclusive = attempt.change.repairs >= SHARED_REPAIRS_MAX
         turn = take_repair_turn(attempt, hold, is_exclusive=is_exclusive)
         with attempt.slots.lend():
@@ -172,7 +180,7 @@ class TaskRounds:
         """Take an agent's slot, bring the newest work into the worktree, and run the agent if it is needed."""
         attempt = self._attempt
         if attempt.slots.semaphore.locked():
-            attempt.reporter.set_stage(self._job, TaskStage.WAITING_FOR_AGENT)
+            attempt.show_stage(TaskStage.WAITING_FOR_AGENT)
             self._is_at_tip = False
         async with attempt.slots.semaphore:
             if not self._is_at_tip:
@@ -208,7 +216,7 @@ class TaskRounds:
     async def _move_to_tip(self) -> None:
         """Put the task's work on top of the series. A conflict is left as markers for the agent."""
         attempt = self._attempt
-        attempt.reporter.set_stage(self._job, TaskStage.PREPARING)
+        attempt.show_stage(TaskStage.PREPARING)
         base = await self._series.read_base()
         # That rebuild may have evicted this very change. The task then has a new epoch, and this raises.
         await attempt.update_change(ChangeState.WORKING)
@@ -220,8 +228,9 @@ class TaskRounds:
         if conflicts and not is_reported:
             phase = RoundPhase.WRITE if self._state.phase is RoundPhase.WRITE else RoundPhase.REPAIR
             self._enter(phase, feedback)
-            event = "repairing" if self._is_conflict_reported and not self._state.is_from_user else "conflict"
-            attempt.reporter.report(self._job, event, f"{self._back_with_agent}: {list_names(conflicts)}")
+            is_repair_news = self._is_conflict_reported and not self._state.is_from_user
+            kind = ProgressKind.REPAIRING if is_repair_news else ProgressKind.CONFLICT
+            attempt.report(kind, f"{self._back_with_agent}: {list_names(conflicts)}")
 
     async def _prepare_revision(self) -> Revision | None:
         """Return the work as the change's next revision, or None if it has gone back to the agent."""
@@ -231,7 +240,7 @@ class TaskRounds:
             await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
             return None
         if left_out := sorted(self._worktree.left_out):  # it is only a guess, so the user must be able to notice it
-            self._report_and_log("left out", f"{list_names(left_out)}, as the check's output")
+            self._attempt.report_and_log(ProgressKind.LEFT_OUT, f"{list_names(left_out)}, as the check's output")
         revision = await self._create_revision(snapshot)
         if not await self._passes_screening(revision):
             return None
@@ -258,16 +267,14 @@ class TaskRounds:
             await self._worktree.repeat_setup(snapshot)
             hooks = await attempt.hooks.find(self._worktree.path)
             for title in await attempt.hooks.list_lost(hooks):
-                self._report_and_log("hook skipped", f"the setup no longer installs the tool for the {title}")
+                self._attempt.report_and_log(
+                    ProgressKind.HOOK_SKIPPED, f"the setup no longer installs the tool for the {title}"
+                )
         return hooks
 
     def _is_empty(self, snapshot: Snapshot) -> bool:
         """Return whether the work changes neither a file nor the landed commit message."""
         return snapshot.commit == snapshot.base and not self._state.is_reworded
-
-    def _report_and_log(self, event: str, text: str) -> None:
-        self._attempt.reporter.report(self._job, event, text)
-        self._job.note(f"{event}: {text}")
 
     async def _run_hooks(self, revision: Revision) -> Revision | None:
         """Return a revision with the edits of the project's commit hooks, or None if it has gone back to the agent."""
@@ -277,8 +284,8 @@ class TaskRounds:
         self._hook_titles = tuple(hook.title for hook in hooks)
         if not hooks or self._is_empty(snapshot):
             return revision
-        attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)
-        output = ProgramOutput(self._job, attempt.programs.on_line, kind="check")
+        attempt.show_stage(TaskStage.RUNNING_HOOKS)
+        output = ProgramOutput(self._job, attempt.emit, kind="check")
         staged = revision._replace(snapshot=snapshot._replace(base=await self._series.find_hook_base(snapshot.base)))
         try:
             async with attempt.slots.hook_semaphore:
@@ -291,7 +298,7 @@ class TaskRounds:
             await self._fail_round(describe_hook_failure(refusal.result, refusal.message), str(refusal))
             return None
         if accepted.fixed_paths:
-            attempt.reporter.report(self._job, "hook fixed", list_names(accepted.fixed_paths))
+            attempt.report(ProgressKind.HOOK_FIXED, list_names(accepted.fixed_paths))
         return accepted.revision._replace(snapshot=snapshot._replace(commit=accepted.revision.snapshot.commit))
 
     async def _passes_screening(self, revision: Revision) -> bool:
@@ -373,7 +380,7 @@ class TaskRounds:
         await attempt.update_change(
             ChangeState.QUEUED, revision=revision.number, depends_on=await list_prerequisites(attempt)
         )
-        attempt.reporter.set_stage(self._job, TaskStage.QUEUED)
+        attempt.show_stage(TaskStage.QUEUED)
         try:
             with attempt.slots.lend():
                 return await attempt.lander.submit(submission)
@@ -388,9 +395,9 @@ class TaskRounds:
     async def _show_queue_stage(self, stage: TaskStage) -> None:
         if await self._has_unread_instruction():
             raise InstructionWaiting
-        self._attempt.reporter.set_stage(self._job, stage)
+        self._attempt.show_stage(stage)
         state = ChangeState.CHECKING if stage is TaskStage.CHECKING else ChangeState.QUEUED
-        await self._attempt.update_change(state, reason=stage if stage is TaskStage.WAITING_FOR_REPAIR else "")
+        await self._attempt.update_change(state, reason=stage.label if stage is TaskStage.WAITING_FOR_REPAIR else "")
 
     async def _prepare_next_round(self, verdict: LandingVerdict, snapshot: Snapshot) -> None:
         """Act on the verdict about a revision that has not landed."""
@@ -410,7 +417,7 @@ class TaskRounds:
                 raise AskUser(explanation or "The agent changed nothing, and wrote nothing.", "no change")
             case "conflict":  # the markers are written in the repair turn, against the tip of that time
                 await self._record_return(ChangeState.CONFLICT, list_names(verdict.conflicts), verdict, snapshot)
-                self._attempt.reporter.report(self._job, "conflict", f"in {list_names(verdict.conflicts)}")
+                self._attempt.report(ProgressKind.CONFLICT, f"in {list_names(verdict.conflicts)}")
                 self._contested = RepairHold(
                     verdict.conflicts, await self._repository.replayer.tree_of(snapshot.commit)
                 )
@@ -418,7 +425,7 @@ class TaskRounds:
                 reason = "it passes alone, but not with newer work"
                 await self._record_return(ChangeState.CHECK_FAILED, reason, verdict, snapshot)
                 self._enter(RoundPhase.REPAIR, describe_failure(check, was_overtaken=True))
-                self._attempt.reporter.report(self._job, "overtaken", f"{self._back_with_agent}: {reason}")
+                self._attempt.report(ProgressKind.OVERTAKEN, f"{self._back_with_agent}: {reason}")
                 self._contested = RepairHold([THE_CHECK])
             case _:  # "check failed" or "push refused"
                 problem = f"`{check.command}` fails: {last_line(check.output)}"
@@ -426,7 +433,7 @@ class TaskRounds:
                 feedback = describe_refusal(check) if verdict.kind == "push refused" else describe_failure(check)
                 if verdict.may_be_overtaken:
                     self._enter(RoundPhase.REPAIR, feedback)
-                    self._attempt.reporter.report(self._job, "check failed", self._back_with_agent)
+                    self._attempt.report(ProgressKind.CHECK_FAILED, self._back_with_agent)
                 else:
                     await self._fail_round(feedback, problem)
 
@@ -452,7 +459,7 @@ class TaskRounds:
             text = self._back_with_agent
             if not state.is_from_user:
                 text += f", round {state.failures + 1} of {ROUNDS_MAX}"
-            self._attempt.reporter.report(self._job, feedback["kind"], text)
+            self._attempt.report(FEEDBACK_KINDS[feedback["kind"]], text)
             return
         # A retry of the task gets all rounds and repairs again.
         state.failures = 0

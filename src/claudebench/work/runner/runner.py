@@ -27,20 +27,21 @@ from claudebench.work.model import (
     read_metadata,
 )
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.earlier_work import inherit_conversation
-from claudebench.work.runner.queues import LandingRoute, SeriesQueues
+from claudebench.work.runner.queues import LandingRoute, PullRequestMode, SeriesQueues
 from claudebench.work.runner.rounds import TaskRounds
-from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.runner.user_work import returning_to_user
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
 
 if TYPE_CHECKING:
     from claudebench.client.worker.job import Job
+    from claudebench.work.forge.api.model import Forge
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.programs.runner import ProgramRunner
-    from claudebench.work.runner.attempt import TaskReporter
+    from claudebench.work.runner.slots import AgentSlots
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
 
 REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge queue, which doubles each time
@@ -52,33 +53,38 @@ LAST_CALL_S = 5.0  # a worker that is stopping must not wait long for an absent 
 
 
 class MergeQueueRunner:
-    """Runs tasks in the worktrees of one repository, with up to `agents` agents at once. `lander` must be running."""
+    """Runs tasks in the worktrees of one repository, while `lander` is running.
+
+    `mode` and `forge` are as for `SeriesQueues`.
+    """
 
     def __init__(
         self,
         programs: ProgramRunner,
         worktrees: Worktrees,
         repository: Repository,
-        reporter: TaskReporter,
-        agents: int,
+        emit: Emit,
+        slots: AgentSlots,
         *,
-        opens_pull_requests: bool = False,
+        mode: PullRequestMode | None = None,
+        forge: Forge | None = None,
     ) -> None:
         self.programs = programs
         self.repository = repository
         self.queues = SeriesQueues(
             repository,
             programs.client,
-            reporter.announce,
+            emit,
             ForwardedCommands(programs.call_until_answered),
-            agents=agents,
-            opens_pull_requests=opens_pull_requests,
+            agents=slots.agents,
+            mode=mode,
+            forge=forge,
         )
         self.lander = self.queues.lander
-        self.hooks = CommitHooks(worktrees.checkout, worktrees.project, reporter.announce)
-        self.slots = AgentSlots(agents)
+        self.hooks = CommitHooks(worktrees.checkout, worktrees.project, emit)
+        self.slots = slots
         self._worktrees = worktrees
-        self._reporter = reporter
+        self._emit = emit
         self._failed_repairs = 0  # checks of a paused merge queue since a task last succeeded; sets the backoff
         self._is_retry_due = False
 
@@ -88,7 +94,7 @@ class MergeQueueRunner:
         Raises:
             Exception: any other outcome, as `TaskLoop` expects it. The work then stays in its worktree.
         """
-        self._reporter.set_stage(job, TaskStage.PREPARING)
+        self._emit(ProgressEvent(ProgressKind.STAGE, job=job, stage=TaskStage.PREPARING))
         job.set_mask(self.repository.screener.mask)
         try:
             pull_request = await self.queues.assign(job.task)
@@ -191,7 +197,7 @@ class MergeQueueRunner:
             lander=lander,
             hooks=self.hooks,
             slots=self.slots,
-            reporter=self._reporter,
+            emit=self._emit,
         )
         change = attempt.change
         if _needs_work(job, change):
@@ -201,10 +207,10 @@ class MergeQueueRunner:
                 if not worktree.is_new:  # otherwise the task's worktree belongs to another clone on this machine
                     await self._clean_up(attempt, worktree)
         if change.is_done and job.task.is_split:  # its landing was reported before its parts ran
-            self._reporter.report(job, "completed", PARTS_COMPLETED)
+            attempt.report(ProgressKind.COMPLETED, PARTS_COMPLETED)
         elif attempt.change.is_done:
-            event = "pushed" if is_pull_series(attempt.change.series) else "landed"
-            self._reporter.report(job, event, _describe_landing(job, attempt.change.details or CodeChange()))
+            kind = ProgressKind.PUSHED if is_pull_series(attempt.change.series) else ProgressKind.LANDED
+            attempt.report(kind, _describe_landing(job, attempt.change.details or CodeChange()))
         return attempt
 
     async def _read_change(self, job: Job) -> ChangeRecord:
@@ -218,7 +224,7 @@ class MergeQueueRunner:
         job = attempt.job
         await attempt.update_change(ChangeState.WORKING)
         earlier = attempt.change
-        setup_output = ProgramOutput(job, self.programs.on_line, kind="setup")
+        setup_output = ProgramOutput(job, self._emit, kind="setup")
         worktree = None
         try:
             async with self._worktrees.check_out(
@@ -265,7 +271,7 @@ class MergeQueueRunner:
             leftovers = await worktree.list_late_edits() or await worktree.remove()
         if leftovers:
             text = f"{worktree.path} is kept, because it has {list_names(leftovers)}"
-            self._reporter.report(attempt.job, "kept", text)
+            attempt.report(ProgressKind.KEPT, text)
         else:
             await attempt.save_metadata(WorkerMetadata(worktree=None))
 

@@ -7,22 +7,27 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
-    from claudebench.client.worker.task_loop import TaskLoop
+
+def count_task_slots(agents: int) -> int:
+    """Return how many tasks a worker with this many agents may hold."""
+    # A single agent keeps its slot, so that each task starts from the one before and cannot conflict with it.
+    return 2 * agents if agents > 1 else 1
 
 
 class AgentSlots:
-    """The slots of a worker's agents. An agent runs while its task holds `semaphore`."""
+    """The slots of a worker's agents. An agent runs while its task holds `semaphore`.
 
-    def __init__(self, agents: int) -> None:
+    `set_concurrency` receives how many tasks the worker should hold, whenever a slot is lent or returned.
+    """
+
+    def __init__(self, agents: int, set_concurrency: Callable[[int], None] = lambda _: None) -> None:
+        self.agents = agents
         self.semaphore = asyncio.Semaphore(agents)
         # Hooks have slots of their own, so that a finished change does not wait for another task's agent.
         self.hook_semaphore = asyncio.Semaphore(agents)
-        # A single agent keeps its slot, so that each task starts from the one before and cannot conflict with it.
-        self.tasks_max = 2 * agents if agents > 1 else 1
-        self.loop: TaskLoop | None = None  # set once it exists
-        self._agents = agents
+        self._set_concurrency = set_concurrency
         self._waiting_tasks = 0
 
     @contextmanager
@@ -36,5 +41,4 @@ class AgentSlots:
 
     def _count_waiting(self, difference: int) -> None:
         self._waiting_tasks += difference
-        if self.loop:
-            self.loop.set_concurrency(min(self._agents + self._waiting_tasks, self.tasks_max))
+        self._set_concurrency(min(self.agents + self._waiting_tasks, count_task_slots(self.agents)))

@@ -9,10 +9,9 @@ from claudebench.base.identity import SANDBOX_ROLE
 from claudebench.client.worker.job import FailTask, ReleaseTask
 from claudebench.errors import Conflict
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.types import Task
     from claudebench.client.worker.job import Job
@@ -70,24 +69,25 @@ class TargetRepair:
     With pull requests, the restriction lasts until the target passes, because reviews can return the repair.
     """
 
-    def __init__(self, runner: MergeQueueRunner, announce: Callable[[str, str], None]) -> None:
-        self._announce = announce
+    def __init__(self, runner: MergeQueueRunner, loop: TaskLoop, emit: Emit) -> None:
+        self._emit = emit
         self._runner = runner
-        self._repair: tuple[TaskLoop, TargetFails] | None = None
+        self._loop = loop
+        self._failure: TargetFails | None = None  # the target's, until its repair has ended
         self._watching: asyncio.Task[None] | None = None
 
-    def begin(self, loop: TaskLoop, task_id: str, failure: TargetFails) -> None:
-        """Restrict a loop to the repair task."""
-        self._repair = (loop, failure)
-        loop.restrict_to(task_id)
+    def begin(self, task_id: str, failure: TargetFails) -> None:
+        """Restrict the loop to the repair task."""
+        self._failure = failure
+        self._loop.restrict_to(task_id)
         self._runner.repository.checker.begin_target_repair()
         if self._runner.queues.mode:
-            self._watching = asyncio.create_task(self._end_after_merge(loop))
+            self._watching = asyncio.create_task(self._end_after_merge())
 
-    async def _end_after_merge(self, loop: TaskLoop) -> None:
+    async def _end_after_merge(self) -> None:
         await self._runner.wait_for_repair()
-        self._end(loop)
-        self._announce("resumed", "the check passes again, so the other tasks start")
+        self._end()
+        self._emit(ProgressEvent(ProgressKind.RESUMED, "the check passes again, so the other tasks start"))
 
     async def aclose(self) -> None:
         """Stop waiting for the repair's merge."""
@@ -97,9 +97,9 @@ class TargetRepair:
 
     async def run(self, job: Job) -> TaskResult:
         """Run a task as `MergeQueueRunner.run` does, and lift the restriction when the repair has ended."""
-        if not self._repair:
+        failure = self._failure
+        if not failure:
             return await self._runner.run(job)
-        loop, failure = self._repair
         try:
             result = await self._runner.run(job)
         except ReleaseTask:  # for example at a usage limit; the task comes back
@@ -108,13 +108,13 @@ class TargetRepair:
             is_retried = isinstance(error, FailTask) and error.retryable and job.attempt < job.task.max_attempts
             if not is_retried and not self._watching:
                 self._runner.pause(failure)
-                self._end(loop)
+                self._end()
             raise
         if not self._watching:
-            self._end(loop)
+            self._end()
         return result
 
-    def _end(self, loop: TaskLoop) -> None:
-        self._repair = None
-        loop.restrict_to("")
+    def _end(self) -> None:
+        self._failure = None
+        self._loop.restrict_to("")
         self._runner.repository.checker.end_target_repair()

@@ -84,7 +84,7 @@ async def test_a_task_for_a_missing_agent_needs_the_user(server: Server) -> None
         await client.call("system.register", instanceId="worker-1", roles=[], agents=["claude"])
         await client.call("task.create", text="One", agent="claude:opus")
         await client.call("task.create", text="Two", agent="codex")
-        await RunEndReporter(client, lines.append, lambda *_: None).finish(is_stopped=True)
+        await RunEndReporter(client, lambda event: lines.append(event.text)).finish(is_stopped=True)
         assert lines[1:] == ["t-2 needs codex, which no running worker has; type: claudebench work --agent codex"]
         assert "1 task is waiting for a missing agent" in await read_page(browser, "/w/agents/")
 
@@ -103,7 +103,7 @@ async def test_a_drained_backlog_causes_one_notice(server: Server, monkeypatch: 
         raise FailTask
 
     async with AsyncClient(server.url, workspace="night") as client:
-        run_end = RunEndReporter(client, lines.append, lambda *_: None)
+        run_end = RunEndReporter(client, lambda event: lines.append(event.text))
         loop = TaskLoop(client, "worker-1", fail, concurrency=1)
         for text in ("One", "Two"):
             await client.call("task.create", text=text)

@@ -32,6 +32,7 @@ from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.merge_queue.target import MergeProposal, MergeResult, TargetMerger
 from claudebench.work.model import LANDED, Snapshot, TaskStage
+from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.worktrees.check import CheckAborted
 from claudebench.work.worktrees.checkout import Checkout, open_checkout
 
@@ -67,7 +68,7 @@ class Crash(Exception):
 
 
 class Shop:
-    """One clone with one worker. It is also its merge queue's `Worktrees` and reporter."""
+    """One clone with one worker. It is also its merge queue's `Worktrees`, and gets its progress."""
 
     def __init__(self, checkout: Checkout, project: Project, client: AsyncClient) -> None:
         self.checkout = checkout
@@ -87,8 +88,8 @@ class Shop:
 
     def restart(self, worktrees: Worktrees | None = None) -> None:
         """Forget everything that a worker keeps in memory. With `worktrees`, the project's real check runs."""
-        self.repository = open_repository(worktrees or self, self.set_check)  # type: ignore[arg-type]
-        self.landing = LandingSeries(self.repository, self.client, self.announce, ForwardedCommands(self._call))
+        self.repository = open_repository(worktrees or self, self.emit)  # type: ignore[arg-type]
+        self.landing = LandingSeries(self.repository, self.client, self.emit, ForwardedCommands(self._call))
         self.lander = BatchLander(self.repository, self.landing)
         self.merger = TargetMerger(self.repository, self.landing)
 
@@ -104,14 +105,12 @@ class Shop:
             raise Crash
         return await self.client.call(method, **params)
 
-    def set_check(self, description: str) -> None:
-        """Log the start of a check."""
-        if description:
-            self.checks.append(description)
-
-    def announce(self, event: str, text: str) -> None:
-        """Log a message for the user."""
-        self.announcements.append(f"{event}: {text}")
+    def emit(self, event: ProgressEvent) -> None:
+        """Log the start of a check, or a message for the user."""
+        if event.kind is ProgressKind.CHECKING:
+            self.checks.append(event.text)
+        elif event.kind is not ProgressKind.CHECK_ENDED:
+            self.announcements.append(f"{event.label}: {event.text}")
 
     async def run_check(self, commit: str, *, abort_on: Collection[asyncio.Future[Any]] = ()) -> CheckResult:
         """Check a commit by the rules at the top of this module."""

@@ -38,7 +38,7 @@ async def _request_merge(shop: Shop, *names: str) -> None:
 
 
 async def _execute(shop: Shop) -> None:
-    async with executing_decisions(shop.repository, shop.landing, shop.client, shop.announce):
+    async with executing_decisions(shop.repository, shop.landing, shop.client, shop.emit):
         pass
 
 
@@ -63,8 +63,8 @@ async def test_two_executors_merge_a_double_click_once(shop: Shop) -> None:
     other = await open_shop(shop.path, shop.client)
     shop.checks.clear()
     async with (
-        executing_decisions(shop.repository, shop.landing, shop.client, shop.announce) as first,
-        executing_decisions(other.repository, other.landing, other.client, shop.announce) as second,
+        executing_decisions(shop.repository, shop.landing, shop.client, shop.emit) as first,
+        executing_decisions(other.repository, other.landing, other.client, shop.emit) as second,
     ):
         await asyncio.gather(first.wait_until_idle(), second.wait_until_idle())
         assert await _has_executor(shop)

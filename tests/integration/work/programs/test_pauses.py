@@ -53,7 +53,7 @@ class PausingWorker:
         self.runs: list[tuple[str, str]] = []
         self._run = run
         programs = [Program([name]) for name in names.split()]
-        self.pool = ProgramPool(programs, client, lambda _, sentence: self.events.append(sentence))
+        self.pool = ProgramPool(programs, client, lambda event: self.events.append(event.text))
         self.loop = TaskLoop(client, "work-1", self._execute, concurrency=3)
 
     async def _execute(self, job: Job) -> None:

@@ -161,7 +161,7 @@ async def test_a_fresh_clone_needs_only_the_tool(shop: Path, monkeypatch: pytest
     """A hook that is only configured runs if its tool exists and it is not switched off; a lack is named once."""
     commit_files(shop, {".husky/commit-msg": "false"})
     texts: list[str] = []
-    hooks = CommitHooks(await open_checkout(shop), Project(target="main"), lambda _, text: texts.append(text))
+    hooks = CommitHooks(await open_checkout(shop), Project(target="main"), lambda event: texts.append(event.text))
     await hooks.announce_start(shop)
     assert not await hooks.find(shop)
     assert ["install husky" in text for text in texts] == [True]

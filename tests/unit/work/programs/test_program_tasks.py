@@ -13,6 +13,7 @@ from claudebench.client.worker.job import OUTPUT_MAX, FailTask
 from claudebench.errors import SettingsError
 from claudebench.work.programs.runner import CUT, END_CHARACTERS_MAX, ProgramOutput
 from claudebench.work.programs.scaling import choose_concurrency
+from claudebench.work.progress import ProgressEvent, ProgressKind
 
 TASK = {"id": "t-7", "text": "Fix `login`; $HOME {id}", "epoch": 1}
 
@@ -64,10 +65,9 @@ def test_a_task_does_not_need_a_reader_of_the_display(monkeypatch: pytest.Monkey
     display = WorkerDisplay(json=False)
     job = make_job(**TASK)
 
-    display.start(job)
-    display.end(job, "failed", "exited with 3")
+    display.emit(ProgressEvent(ProgressKind.STARTED, job.text, job))
+    display.emit(ProgressEvent(ProgressKind.FAILED, "exited with 3", job, ends_attempt=True))
 
-    assert display.failures == 1
     with pytest.raises(BrokenPipeError):
         pipe.close()
 
@@ -76,7 +76,7 @@ def test_long_output_is_cut() -> None:
     """The task keeps the first 1 MiB with a note, and the result has the end."""
     job = make_job(**TASK)
     lines = []
-    output = ProgramOutput(job, lambda _job, line: lines.append(line))
+    output = ProgramOutput(job, lambda event: lines.append(event.text))
     for number in range(300):
         output.add(b"%d \xff\0\n" % number + b"x" * 9_999)
     output.add(b"\nthe e")

@@ -24,6 +24,7 @@ from claudebench.work.forge.issues.text import find_dependencies
 from claudebench.work.forge.markdown import CLOSING_REFERENCE
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import list_names
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -35,6 +36,12 @@ if TYPE_CHECKING:
 
 REREADS_MAX = 10  # in one pass, of issues that must be polled one by one
 ASKING_MAX = 1_000
+UPDATE_KINDS = {
+    "created": ProgressKind.CREATED,
+    "edited": ProgressKind.EDITED,
+    "revived": ProgressKind.REVIVED,
+    "cancelled": ProgressKind.CANCELLED,
+}
 WITHDRAWALS = {"closed": "is closed", "unlabelled": "has lost its label", "deleted": "was deleted or moved"}
 
 
@@ -53,7 +60,7 @@ class IssuePass:
 class IssueSync:
     """Follows the issues with a label, and the issues that were imported by URL.
 
-    `server` needs the user's token, and `mask` hides secrets. `report` receives a subject, an event and a text.
+    `server` needs the user's token, and `mask` hides secrets.
     """
 
     def __init__(
@@ -63,12 +70,12 @@ class IssueSync:
         *,
         label: str | None,
         mask: Callable[[str], str],
-        report: Callable[[str, str, str], None],
+        emit: Emit,
     ) -> None:
         self._forge = forge
         self._server = server
         self._label = label or ""
-        self._report = report
+        self._emit = emit
         self._questions = QuestionMirror(forge, server, mask, self._report_answer)
         self._is_first_pass = True
         self._synced: dict[int, tuple[ForgeIssue, list[str]]] = {}  # each issue with its question keys
@@ -91,7 +98,7 @@ class IssueSync:
             with self._isolating(issue.number):
                 await self._sync_listed(known, issue)
         if self._is_first_pass and self._label:
-            self._report("", "issues", self._summarise(known))
+            self._report("", ProgressKind.ISSUES, self._summarise(known))
         self._is_first_pass = False
         self._forget_others(known)
 
@@ -133,9 +140,9 @@ class IssueSync:
             is_for_all = error.is_temporary and error.status != HTTPStatus.INTERNAL_SERVER_ERROR
             if is_for_all:
                 raise
-            self._note(number, "skipped", str(error))
+            self._note(number, ProgressKind.SKIPPED, str(error))
         except (Conflict, InvalidParams, LimitReached, NotFound) as error:
-            self._note(number, "skipped", error.message)
+            self._note(number, ProgressKind.SKIPPED, error.message)
 
     def _in_import_order(self, known: IssuePass) -> list[ForgeIssue]:
         """Return the listed issues that need work: oldest first, but each after its dependencies."""
@@ -161,7 +168,7 @@ class IssueSync:
         record = known.records.get(number) or await find_by_number(self._server, self._forge.repository.key, number)
         if record and record.member != known.member:
             self._synced[number] = _sync_state(known, issue)
-            self._note(number, "taken", f"{record.task_id} belongs to {record.member or OWNER}")
+            self._note(number, ProgressKind.TAKEN, f"{record.task_id} belongs to {record.member or OWNER}")
         elif record and record.state != "open":  # the list may be older than the record
             current = await self._forge.get_issue(number)
             if current and self._state_of(current, record) == "open":
@@ -169,9 +176,11 @@ class IssueSync:
         elif record:
             await self._update(known, issue)
         elif blocker := await self._find_blocker(known, issue):
-            self._note(number, "waits", f"for #{blocker}, which is open and has no task")
+            self._note(number, ProgressKind.WAITS, f"for #{blocker}, which is open and has no task")
         elif pull := await self._find_pull_request(known, number):
-            self._note(number, "taken", f"it already has the pull request #{pull.number}; close that to start again")
+            self._note(
+                number, ProgressKind.TAKEN, f"it already has the pull request #{pull.number}; close that to start again"
+            )
         else:
             await self._update(known, issue)
 
@@ -261,7 +270,8 @@ class IssueSync:
         )
         del known.records[record.number]
         if update.outcome == "cancelled":
-            self._report(f"#{record.number}", "cancelled", f"{record.task_id}: the issue {WITHDRAWALS[state]}")
+            text = f"{record.task_id}: the issue {WITHDRAWALS[state]}"
+            self._report(f"#{record.number}", ProgressKind.CANCELLED, text)
             if issue:
                 await self._sync_thread(issue, [])
 
@@ -284,27 +294,37 @@ class IssueSync:
         had_unapproved_text = before and before.has_unapproved_text
         if update.outcome == "created" and not record.needs_approval:
             if not self._is_first_pass:  # the summary covers it
-                self._report(subject, "imported", f"{record.task_id}  {issue.title}")
+                self._report(subject, ProgressKind.IMPORTED, f"{record.task_id}  {issue.title}")
         elif ending:
             if not before or update.comments or update.outcome == "edited":
-                self._report(subject, "no agent runs", ending)
+                self._report(subject, ProgressKind.TASK_ENDED, ending)
         elif record.needs_approval and not before:
-            self._report(subject, "needs you", f"by an outsider; to read it: claudebench review allow {record.task_id}")
+            self._report(
+                subject,
+                ProgressKind.NEEDS_APPROVAL,
+                f"by an outsider; to read it: claudebench review allow {record.task_id}",
+            )
         elif update.outcome != "unchanged":
-            self._report(subject, update.outcome, record.task_id)
+            self._report(subject, UPDATE_KINDS[update.outcome], record.task_id)
         elif record.has_unapproved_text and not had_unapproved_text:
-            self._report(subject, "edit ignored", f"to read and approve it: claudebench task import {record.url}")
+            self._report(
+                subject, ProgressKind.EDIT_IGNORED, f"to read and approve it: claudebench task import {record.url}"
+            )
         elif update.comments:
-            self._report(subject, count_noun(update.comments, "comment"), f"added to {record.task_id}")
+            text = f"added to {record.task_id}"
+            self._emit(ProgressEvent(ProgressKind.COMMENTS, text, subject=subject, count=update.comments))
+
+    def _report(self, subject: str, kind: ProgressKind, text: str) -> None:
+        self._emit(ProgressEvent(kind, text, subject=subject))
 
     def _report_answer(self, thread: ForgeThread, reply: ForgeComment) -> None:
-        self._report(f"#{thread.number}", "answered", f"by {reply.author.login}")
+        self._report(f"#{thread.number}", ProgressKind.ANSWERED, f"by {reply.author.login}")
 
-    def _note(self, number: int, event: str, text: str) -> None:
+    def _note(self, number: int, kind: ProgressKind, text: str) -> None:
         """Report a lasting condition of an issue once."""
         if self._notes.get(number) != text:
             self._notes[number] = text
-            self._report(f"#{number}", event, text)
+            self._report(f"#{number}", kind, text)
 
     def _summarise(self, known: IssuePass) -> str:
         count = count_noun(len(known.listed), "issue")

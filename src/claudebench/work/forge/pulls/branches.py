@@ -18,7 +18,7 @@ from claudebench.work.merge_queue.pull_branch.series import PullSeries
 from claudebench.work.merge_queue.refs import LandingRefs, SeriesEnded
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from claudebench.base.machine.project import Project
     from claudebench.client.async_client import AsyncClient
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.checks import CheckedCommit
     from claudebench.work.merge_queue.pull_branch.history import TrialMerge
     from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.progress import Emit
 
 SERIES_NAME = re.compile(r"t-[-0-9a-f]{1,40}")  # anybody with write access can push other names
 
@@ -64,17 +65,17 @@ async def find_remote(git: Git, project: Project) -> str:
 class PullRequestBranches:
     """The branches of one clone's pull requests. Methods can raise `MergeQueuePaused` and `GitError`.
 
-    While `forge` is set, it confirms that a pull request is still open before an agent runs, and before a push.
+    A `forge` confirms that a pull request is still open before an agent runs, and before a push.
     """
 
     def __init__(
-        self, repository: Repository, client: AsyncClient, announce: Callable[[str, str], None], server: AsyncCommands
+        self, repository: Repository, client: AsyncClient, emit: Emit, server: AsyncCommands, forge: Forge | None = None
     ) -> None:
         """Create the branches. The arguments are those of `PullSeries`."""
-        self.forge: Forge | None = None
+        self._forge = forge
         self._repository = repository
         self._client = client
-        self._announce = announce
+        self._emit = emit
         self._server = server
         self._remote = ""
         self._verdicts: dict[str, BranchVerdict] = {}  # the latest of each series
@@ -83,7 +84,7 @@ class PullRequestBranches:
         """Return the repository with a pull request's target, and the pull request's series."""
         repository = await self._with_target(record.target)
         series = PullSeries(
-            repository, self._client, self._announce, self._server, name=record.series, is_open=self._is_open
+            repository, self._client, self._emit, self._server, name=record.series, is_open=self._is_open
         )
         return repository, series
 
@@ -92,10 +93,10 @@ class PullRequestBranches:
         return self._repository.with_target(self._remote, target)
 
     async def _is_open(self, record: PullRequestRecord) -> bool | None:
-        if not self.forge:
+        if not self._forge:
             return None
         try:
-            return (await self.forge.get_pull_request(record.number)).state == "open"
+            return (await self._forge.get_pull_request(record.number)).state == "open"
         except ForgeError:  # the poller reports it
             return None
 
@@ -105,7 +106,7 @@ class PullRequestBranches:
         `trial` is a check that has just run. It counts as the first try on its commit.
         """
         repository = await self._with_target(self._repository.project.target)
-        refs = LandingRefs(repository.git, repository.checkout.common_dir, repository.project, self._announce)
+        refs = LandingRefs(repository.git, repository.checkout.common_dir, repository.project, self._emit)
         target = await refs.fetch_target()
         await self._forget_ended()
         await repository.screener.load_values()

@@ -16,6 +16,7 @@ from claudebench.work.forge.api.model import ForgeError, ForgeListTooLong
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.markdown import to_code
 from claudebench.work.forge.pulls.status import STATUS_KEY
+from claudebench.work.progress import ProgressKind
 
 if TYPE_CHECKING:
     from claudebench.client.records.pull_request import PullRequestRecord
@@ -81,7 +82,7 @@ async def _record_merged(tracked: TrackedPull, pull: ForgePullRequest) -> None:
     revisions = await tracked.branches.read_merged_revisions(tracked.record, pull.head)
     seen = replace(tracked.record, state=PullRequestState.MERGED, head=pull.head, reason="")
     tracked.record = await tracked.records.record(seen, merged_into=pull.merge_commit, merged_revisions=revisions)
-    tracked.report("merged")
+    tracked.report(ProgressKind.MERGED)
     await tracked.branches.clean_up(tracked.record)
 
 
@@ -89,7 +90,7 @@ async def _record_closed(tracked: TrackedPull, reason: str) -> None:
     await tracked.recheck.stop()
     await tracked.store(replace(tracked.record, state=PullRequestState.CLOSED), reason)
     if tracked.record.number:
-        tracked.report("closed", f"{tracked.name}  {reason}")
+        tracked.report(ProgressKind.CLOSED, f"{tracked.name}  {reason}")
     await tracked.branches.clean_up(tracked.record)
 
 

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from claudebench.errors import count_noun
 from claudebench.work.forge.issues.questions import QuestionMirror
 from claudebench.work.forge.markdown import to_markdown
 from claudebench.work.forge.pulls.branches import BranchState
@@ -17,6 +16,7 @@ from claudebench.work.forge.pulls.reviews import describe_remarks, find_new_rema
 from claudebench.work.forge.pulls.status import post_reply, post_revision_reply, update_status
 from claudebench.work.forge.pulls.tracked import RoundCause
 from claudebench.work.model import fit, list_names
+from claudebench.work.progress import ProgressKind
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -117,7 +117,7 @@ class OpenPullPass:
         if asks_only_about_ci(task, tracked.record):
             await tracked.server.task.answer(task.id, epoch=task.epoch, accept=True)
             await tracked.reload()
-            tracked.report("CI passed", "the agent's question needs no answer any more")
+            tracked.report(ProgressKind.CI_PASSED, "the agent's question needs no answer any more")
 
     async def _read_conversation(self) -> list[ForgeComment]:
         """Return the comments that answer no question. Questions appear here as well as on the issue."""
@@ -151,7 +151,7 @@ class OpenPullPass:
             )
             return
         feedback = await describe_failed_jobs(self._forge, trial.head, jobs, tracked.mask)
-        self._causes.append(RoundCause(feedback, "CI failed", self._name_jobs(jobs)))
+        self._causes.append(RoundCause(feedback, ProgressKind.CI_FAILED, self._name_jobs(jobs)))
 
     def _collect_verdict(self) -> None:
         tracked = self._tracked
@@ -174,7 +174,7 @@ class OpenPullPass:
         if jobs := self._inherited_failures:  # the remarks may ask for their repair
             failure = await describe_failed_jobs(self._forge, self._pull.head, jobs, self._tracked.mask)
             feedback.output = failure.output
-        self._causes.append(RoundCause(feedback, count_noun(len(remarks), "comment")))
+        self._causes.append(RoundCause(feedback, ProgressKind.COMMENTS, comments=len(remarks)))
 
     async def _without_unknown_paths(self, comments: list[LineComment]) -> list[LineComment]:
         """Replace each path that names no file. On Gitea, a stranger who begins a thread can put any text there."""

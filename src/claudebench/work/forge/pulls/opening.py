@@ -13,6 +13,7 @@ from claudebench.work.forge.pulls.branches import BranchState
 from claudebench.work.forge.pulls.ending import close_unwanted, is_cancelled
 from claudebench.work.forge.pulls.following import follow_pull_request
 from claudebench.work.forge.pulls.template import read_template
+from claudebench.work.progress import ProgressKind
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -139,4 +140,4 @@ async def _create(tracked: TrackedPull, view: PullBranchView) -> None:
 async def _record_opened(tracked: TrackedPull, pull: ForgePullRequest) -> None:
     opened = replace(tracked.record, state=PullRequestState.OPEN, number=pull.number, url=pull.url, head=pull.head)
     await tracked.store(opened, reason="")
-    tracked.report("opened", f"{tracked.name}  {pull.title}")
+    tracked.report(ProgressKind.OPENED, f"{tracked.name}  {pull.title}")

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import Forge
     from claudebench.work.forge.pulls.branches import PullRequestBranches
+    from claudebench.work.progress import Emit
 
 PROBLEMS = (
     ForgeError,
@@ -46,8 +47,7 @@ PROBLEMS = (
 class PullRequestSync:
     """The pull requests of one repository. `client` needs the user's personal token.
 
-    `report` receives a subject such as `#31`, an event and a text. `on_ready` is called when a check in the background
-    has ended, and its verdict needs a pass.
+    `on_ready` is called when a check in the background has ended, and its verdict needs a pass.
     """
 
     def __init__(
@@ -55,14 +55,16 @@ class PullRequestSync:
         client: AsyncClient,
         forge: Forge,
         branches: PullRequestBranches,
-        report: Callable[[str, str, str], None],
+        emit: Emit,
         open_max: int,
+        *,
+        on_ready: Callable[[], None] = lambda: None,
     ) -> None:
-        self.on_ready: Callable[[], None] = lambda: None
+        self._on_ready = on_ready
         self._client = client
         self._forge = forge
         self._branches = branches
-        self._report = report
+        self._emit = emit
         self._open_max = open_max
         self._records = PullRequestRecords(client)
         self._tracked: dict[str, TrackedPull] = {}  # by series
@@ -128,8 +130,8 @@ class PullRequestSync:
                 branches=self._branches,
                 repository=repository,
                 series=series,
-                recheck=BranchRecheck(self._branches, self._check_turn, self.on_ready),
-                on_event=self._report,
+                recheck=BranchRecheck(self._branches, self._check_turn, self._on_ready),
+                emit=self._emit,
             )
             self._tracked[record.series] = tracked
         tracked.record = record

@@ -16,9 +16,10 @@ from claudebench.work.forge.pulls.description import DescribedChange, describe_c
 from claudebench.work.forge.pulls.failures import combine_feedback, describe_verdict
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import list_names
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.issue import IssueRecord
@@ -35,8 +36,9 @@ class RoundCause(NamedTuple):
     """Feedback for the agent, and how the user's screen names it, such as `CI failed` and `test (3.12)`."""
 
     feedback: PullRequestFeedback
-    event: str
+    kind: ProgressKind
     detail: str = ""
+    comments: int = 0
 
 
 @dataclass(slots=True, kw_only=True)
@@ -56,7 +58,7 @@ class TrackedPull:
     repository: Repository
     series: PullSeries
     recheck: BranchRecheck
-    on_event: Callable[[str, str, str], None]
+    emit: Emit
     last_problem: str = ""
 
     @property
@@ -78,15 +80,16 @@ class TrackedPull:
         """Return a text with `***` in place of each secret."""
         return self.repository.screener.mask(text)
 
-    def report(self, event: str, text: str = "") -> None:
+    def report(self, kind: ProgressKind, text: str = "", count: int = 0) -> None:
         """Show a line on the user's screen."""
-        self.on_event(self.issue.reference if self.issue else self.record.task_id, event, self.mask(text))
+        subject = self.issue.reference if self.issue else self.record.task_id
+        self.emit(ProgressEvent(kind, self.mask(text), subject=subject, count=count))
 
     def show_problem(self, problem: str) -> None:
         """Show a problem once."""
         if problem != self.last_problem:
             self.last_problem = problem
-            self.report("waits", problem)
+            self.report(ProgressKind.WAITS, problem)
 
     async def report_problem(self, problem: str, step: OpeningStep = OpeningStep.NONE) -> None:
         """Show a problem once, and store it for `task why`."""
@@ -124,7 +127,8 @@ class TrackedPull:
         if feedback.keys[0] in self.record.delivered:
             return None
         detail = list_names(verdict.conflicts) if verdict.conflicts else f"on top of {self.record.target}"
-        return RoundCause(feedback, verdict.kind, detail)
+        kind = ProgressKind.CONFLICT if verdict.kind == "conflict" else ProgressKind.CHECK_FAILED
+        return RoundCause(feedback, kind, detail)
 
     async def send_back(self, causes: Sequence[RoundCause]) -> None:
         """Deliver feedback to the task as one round, and report it."""
@@ -138,7 +142,7 @@ class TrackedPull:
             elif (await self.server.task.get(self.record.task_id)).question:
                 action = f"added to {self.record.task_id}, which still needs you"
             for cause in causes:
-                self.report(cause.event, f"{action}: {cause.detail}" if cause.detail else action)
+                self.report(cause.kind, f"{action}: {cause.detail}" if cause.detail else action, cause.comments)
         await self.reload()
 
     async def reload(self) -> None:

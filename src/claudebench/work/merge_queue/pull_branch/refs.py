@@ -17,11 +17,11 @@ from claudebench.work.merge_queue.refs import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from pathlib import Path
 
     from claudebench.base.machine.project import Project
     from claudebench.work.git.command import Git
+    from claudebench.work.progress import Emit
 
 TURNS_FOLDER = "pulls"  # has a folder with the lock files of each series
 
@@ -29,10 +29,8 @@ TURNS_FOLDER = "pulls"  # has a folder with the lock files of each series
 class PullBranchRefs(LandingRefs):
     """The refs of one pull request's series and of its target."""
 
-    def __init__(
-        self, git: Git, common_dir: Path, project: Project, announce: Callable[[str, str], None], series: str
-    ) -> None:
-        super().__init__(git, common_dir, project, announce, branch_of(series))
+    def __init__(self, git: Git, common_dir: Path, project: Project, emit: Emit, series: str) -> None:
+        super().__init__(git, common_dir, project, emit, branch_of(series))
         name = series.rpartition("/")[2]
         self.series = series
         self.turn_folder = self._state_dir / TURNS_FOLDER / name / "queue"

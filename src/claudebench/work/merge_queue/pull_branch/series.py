@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.progress import Emit
     from claudebench.work.worktrees.worktrees import Worktree
 
 
@@ -79,13 +80,13 @@ class PullSeries(Series):
         self,
         repository: Repository,
         client: AsyncClient,
-        announce: Callable[[str, str], None],
+        emit: Emit,
         server: AsyncCommands,
         *,
         name: str,
         is_open: Callable[[PullRequestRecord], Awaitable[bool | None]],
     ) -> None:
-        refs = PullBranchRefs(repository.git, repository.checkout.common_dir, repository.project, announce, name)
+        refs = PullBranchRefs(repository.git, repository.checkout.common_dir, repository.project, emit, name)
         super().__init__(repository, refs, client, server, holds_ci_files=True)
         self.history = BranchHistory(repository.git, repository.replayer, refs.branch, repository.project.target)
         self._pull_requests = PullRequestRecords(server)

@@ -10,7 +10,7 @@ import asyncio
 import secrets
 from collections import deque
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -25,12 +25,12 @@ from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Assignment, Unguarded, last_line
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, TaskInterrupted
+from claudebench.work.progress import ProgressEvent, ProgressKind, ProgressView, showing_attempt
 from claudebench.work.runner.project.commands import COMMAND_CHARACTERS_MAX, PROBLEM_CHARACTERS_MAX, ProjectCommands
-from claudebench.work.runner.workspace_status import StatusReporter, follow_workspace
+from claudebench.work.runner.workspace_status import follow_workspace
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
-    from contextlib import AbstractContextManager
     from pathlib import Path
 
     from claudebench.client.async_client import AsyncClient
@@ -75,31 +75,6 @@ file. Everything else in this checkout is discarded, so do not fix the project, 
 The user reads your last message before confirming the commands. State in a few lines what they leave out, and why."""
 
 
-class HelpReporter(StatusReporter, Protocol):
-    """The part of `WorkerReporter` that shows a running agent."""
-
-    def show(self) -> AbstractContextManager[object]:
-        """Show the running task during the block."""
-
-    def start(self, job: Job) -> None:
-        """Report the start of the run."""
-
-    def set_line(self, job: Job, line: str) -> None:
-        """Show the agent's latest line of output."""
-
-    def set_stage(self, job: Job, stage: TaskStage, agent: str = "") -> None:
-        """Show which agent works."""
-
-    def end(self, job: Job, outcome: str, reason: str = "") -> None:
-        """Report the end of the run."""
-
-    def set_check(self, description: str) -> None:
-        """Show what is being checked."""
-
-    def announce(self, event: str, text: str) -> None:
-        """Report an event that belongs to no task."""
-
-
 class CommandProposal(NamedTuple):
     """An agent's unconfirmed commands, and its last message as it was written."""
 
@@ -121,10 +96,10 @@ class NoProposal(Exception):
 class AgentHelp:
     """Gets proposals from the first of a worker's programs. After a run without a proposal, the next one is used."""
 
-    def __init__(self, client: AsyncClient, programs: Sequence[Program], reporter: HelpReporter) -> None:
+    def __init__(self, client: AsyncClient, programs: Sequence[Program], view: ProgressView) -> None:
         self._client = client
         self._programs = deque(programs)
-        self._reporter = reporter
+        self._view = view
 
     @property
     def name(self) -> str:
@@ -179,36 +154,33 @@ class AgentHelp:
     async def _run_task(self, task_id: str, files: WorktreeDirectory, folder: Path) -> HelpEnding:
         """Claim the task and run the program once. Return how the run has ended."""
         program = self._programs[0]
-        pool = ProgramPool([program], self._client, self._reporter.announce)
-        budgets = WorkerBudgets(self._client, pool, BUDGET, "claudebench work", self._reporter.announce)
+        pool = ProgramPool([program], self._client, self._view.emit)
+        budgets = WorkerBudgets(self._client, pool, BUDGET, "claudebench work", self._view.emit)
         runner = ProgramRunner(
             pool=pool,
             client=self._client,
             variables={"CLAUDEBENCH_URL": self._client.url, "CLAUDEBENCH_WORKSPACE": self._client.workspace},
             timeout_s=TIME_LIMIT_S,
-            on_line=self._reporter.set_line,
+            emit=self._view.emit,
             budgets=budgets,
         )
         ending = HelpEnding("its task could not run; see: claudebench status")
 
         async def execute(job: Job) -> dict[str, Any]:
             nonlocal ending
-            self._reporter.start(job)
-            self._reporter.set_stage(job, TaskStage.WORKING, program.name)
-            try:
+            with showing_attempt(self._view.emit, job):
+                self._view.emit(ProgressEvent(ProgressKind.STAGE, job=job, stage=TaskStage.WORKING, agent=program.name))
                 ending = await _run_program(runner, job, program, files, folder)
-            finally:
-                self._reporter.end(job, outcome="")
             return {}
 
         loop = TaskLoop(self._client, f"worker-{secrets.token_hex(4)}", execute, types=[TASK_TYPE], only_task=task_id)
-        with self._reporter.show(), stopped_by_signals(loop, within_s=0):
-            async with follow_workspace(loop, self._client, self._reporter):
+        with self._view.show(), stopped_by_signals(loop, within_s=0):
+            async with follow_workspace(loop, self._client, self._view):
                 await loop.run(until_empty=True)
         if loop.is_stopping:
             raise asyncio.CancelledError
         if usage := describe_usage(await budgets.count_run()):
-            self._reporter.announce("usage", f"{program.name} has used {usage}")
+            self._view.emit(ProgressEvent(ProgressKind.USAGE, f"{program.name} has used {usage}"))
         return ending
 
 

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from claudebench.client.records.change import CheckResult
     from claudebench.work.merge_queue.plan import TargetFails
     from claudebench.work.programs.program import Program
-    from claudebench.work.runner.project.agent_help import HelpReporter
+    from claudebench.work.progress import ProgressView
     from claudebench.work.runner.project.dialogue import ProjectDialogue
     from claudebench.work.worktrees.checkout import Checkout
 
@@ -134,13 +134,13 @@ class ProjectChooser:
         client: AsyncClient,
         programs: Sequence[Program],
         dialogue: ProjectDialogue,
-        reporter: HelpReporter,
+        view: ProgressView,
     ) -> None:
         self._checkout = checkout
         self._options = options
         self._client = client
         self._dialogue = dialogue
-        self._agent = AgentHelp(client, programs, reporter)
+        self._agent = AgentHelp(client, programs, view)
         self._saved = load(checkout.main)
         self._directory = _find_directory(checkout, self._saved)
         self._project = self._saved or _new_project(checkout, options.target)
@@ -149,7 +149,7 @@ class ProjectChooser:
         if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
             self._project = replace(self._project, sandbox=options.is_sandboxed)
         self._repository = open_repository(Worktrees(checkout, self._project))
-        self._landing = LandingSeries(self._repository, client, reporter.announce)  # only for reading
+        self._landing = LandingSeries(self._repository, client, view.emit)  # only for reading
         self._diagnosis = SandboxDiagnosis(self._repository, dialogue)
 
     async def choose(self) -> ProjectChoice:
@@ -241,9 +241,8 @@ class ProjectChooser:
         search = self._create_search(target)
         may_repair = self._options.may_repair and self._options.check != ASK
         trial = await search.run(self._options.setup, may_repair=may_repair)
-        choice = self._create_choice(trial.commands)
-        if trial.commands.check:
-            choice.trial = CheckedCommit(target, trial.result)
+        checked = CheckedCommit(target, trial.result) if trial.commands.check else None
+        choice = self._create_choice(trial.commands, checked)
         if not trial.result.has_failed:
             choice.save(trial.result)
         return choice
@@ -293,9 +292,9 @@ class ProjectChooser:
             self._checkout, self._project, target, dialogue=self._dialogue, agent=self._agent, diagnosis=self._diagnosis
         )
 
-    def _create_choice(self, commands: ProjectCommands) -> ProjectChoice:
+    def _create_choice(self, commands: ProjectCommands, trial: CheckedCommit | None = None) -> ProjectChoice:
         project = replace(self._project, **asdict(commands))
-        return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis)
+        return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis, trial)
 
 
 def _new_project(checkout: Checkout, target: RemoteTarget | None) -> Project:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.errors import join_names
 from claudebench.work.model import Revision, Snapshot
 from claudebench.work.programs.sandbox.git_view import VISIBLE_REFS
+from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.worktrees.directory import plan_tools
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
 from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
@@ -38,12 +39,12 @@ class AcceptedRevision(NamedTuple):
 
 
 class CommitHooks:
-    """The hooks of the user's checkout. `announce` receives an event's name and text."""
+    """The hooks of the user's checkout."""
 
-    def __init__(self, checkout: Checkout, project: Project, announce: Callable[[str, str], None]) -> None:
+    def __init__(self, checkout: Checkout, project: Project, emit: Emit) -> None:
         self._checkout = checkout
         self._project = project
-        self._announce = announce
+        self._emit = emit
         self._user_settings: dict[str, str] | None = None
         self._announced: set[str] = set()
         self._found: set[str] = set()  # the titles of the hooks that could run in any worktree
@@ -130,7 +131,7 @@ class CommitHooks:
     def _announce_once(self, text: str) -> None:
         if text not in self._announced:
             self._announced.add(text)
-            self._announce("hooks", text)
+            self._emit(ProgressEvent(ProgressKind.HOOKS, text))
 
     def _search_path(self, worktree: Path) -> str:
         """Return a `PATH` that begins with the tools that the setup has installed in a worktree."""

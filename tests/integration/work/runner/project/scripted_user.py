@@ -46,7 +46,7 @@ class ScriptedUser:
             client=self._connect(),
             programs=[self.program],
             dialogue=self,
-            reporter=WorkerDisplay(json=False),
+            view=WorkerDisplay(json=False),
         )
         choice = await chooser.choose()
         assert not self._answers
