@@ -6,7 +6,6 @@ file with a truncated last command, but no other damage. The snapshot in the bas
 
 from __future__ import annotations
 
-import logging
 import mmap
 import os
 import re
@@ -18,12 +17,12 @@ from typing import TYPE_CHECKING, BinaryIO
 import hiredis
 
 from claudebench.core.store.fsync import flush_to_disk
+from claudebench.core.telemetry.server_log import server_log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-logger = logging.getLogger("claudebench.core.store")
 _COMMAND = re.compile(rb"\r\n\*[1-9]\d*\r\n\$\d+\r\n")
 CHUNK = 65_536
 READ_MAX = 512 * 2**20
@@ -75,7 +74,7 @@ def cut_incomplete_end(path: Path) -> None:
             flush_to_disk(target.fileno())
         file.truncate(end)
         flush_to_disk(file.fileno())
-    logger.warning(
+    server_log().warning(
         "%s had %d bytes after the last complete command, as a power loss can leave; they were moved to %s",
         path,
         size - end,

@@ -13,7 +13,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
@@ -35,6 +34,7 @@ from claudebench.core.store.resp import (
 )
 from claudebench.core.store.script import ScriptError
 from claudebench.core.store.script_check import SCRIPT_CHECK
+from claudebench.core.telemetry.server_log import server_log
 from claudebench.core.telemetry.tracing import begin_span
 from claudebench.errors import (
     ClaudeBenchError,
@@ -52,7 +52,6 @@ if TYPE_CHECKING:
     from claudebench.core.store.resp import Argument, CommandArguments
     from claudebench.core.store.script import LuaScript, ScriptText
 
-log = logging.getLogger("claudebench.core.store")
 
 MIN_VERSION: Final = (7, 0)
 AWAY_AFTER_CHECKS: Final = 20  # at least a second, which is enough for an fsync or a busy core
@@ -353,7 +352,7 @@ class Connection:
                 if isinstance(error, SettingsError) and not self._has_connected:
                     raise
                 if (message := self.address.explain(error)) != self._last_error:
-                    log.warning("cannot connect to the store at %s: %s", self.address, message)
+                    server_log().warning("cannot connect to the store at %s: %s", self.address, message)
                 self._last_error = message
             await backoff.wait()
 
@@ -455,7 +454,7 @@ class Connection:
             self._connected.clear()
             self._protocol = None
             protocol.abort()
-        log.warning("the connection to the store was lost")
+        server_log().warning("the connection to the store was lost")
 
 
 class AwayWatch:

@@ -8,7 +8,6 @@ the store and its forks have ended, so a free `store.lock` proves that no store 
 from __future__ import annotations
 
 import json
-import logging
 import os
 import re
 import shlex
@@ -22,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Self
 from claudebench.base.machine.file_locks import try_to_lock, unlock
 from claudebench.base.machine.lock_file import LOCK_FILE_BYTES_MAX, read_lock_file
 from claudebench.core.store.aof import cut_incomplete_end, find_damage
+from claudebench.core.telemetry.server_log import server_log
 from claudebench.errors import DataDirInUse, IncompatibleStore, SettingsError
 
 if TYPE_CHECKING:
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from claudebench.core.store.aof import AofDamage
     from claudebench.core.store.engine import EngineName, StoreEngine
 
-logger = logging.getLogger("claudebench.core.store")
 SOCKET_BYTES_MAX = 99  # macOS allows 104 bytes for the path of a Unix socket, Linux 108
 ENGINE_NAMES: dict[str, EngineName] = {"valkey": "valkey", "redis": "redis"}
 GROUP_AND_OTHERS = 0o077
@@ -126,7 +125,7 @@ class DataDir:
                 f"chmod 700 {self.path}"
             )
         self.path.chmod(0o700)
-        logger.warning("other users could enter %s; its mode is now 0700", self.path)
+        server_log().warning("other users could enter %s; its mode is now 0700", self.path)
 
     def release(self) -> None:
         if self._fd is not None:
@@ -195,7 +194,7 @@ class DataDir:
         except IncompatibleStore:
             return True
         except FileNotFoundError:
-            logger.error("the data directory %s was removed", self.path)  # noqa: TRY400 - a traceback would not help
+            server_log().error("the data directory %s was removed", self.path)
         return False
 
     def new_socket_path(self) -> Path:

@@ -7,10 +7,11 @@ write, a file of 16 MB is deleted; the store repeats the write within a second.
 
 from __future__ import annotations
 
-import logging
 import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
+
+from claudebench.core.telemetry.server_log import server_log
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
 RESERVE_BYTES = 16 * 1024 * 1024
 MARGIN_BYTES = 16 * 1024 * 1024
 START_BYTES = 4 * 1024 * 1024  # for the configuration, the log and the record of a server that starts
-logger = logging.getLogger("claudebench.core.store")
 
 
 class DiskReserve:
@@ -37,7 +37,7 @@ class DiskReserve:
                 self._allocate()
         except OSError as error:
             self.is_low = True
-            logger.error("the data directory cannot be used: %s", error)  # noqa: TRY400 - a traceback would not help
+            server_log().error("the data directory cannot be used: %s", error)
 
     def _free_bytes(self) -> int:
         disk = os.statvfs(self._path.parent)
@@ -53,7 +53,7 @@ class DiskReserve:
         self.is_low = True
         with suppress(OSError):
             self._path.unlink()
-            logger.warning("the disk is full; the reserve of %d MB was released", RESERVE_BYTES // 2**20)
+            server_log().warning("the disk is full; the reserve of %d MB was released", RESERVE_BYTES // 2**20)
 
     def _allocate(self) -> None:
         """Create the reserve file, so that it occupies `RESERVE_BYTES` of real disk space."""

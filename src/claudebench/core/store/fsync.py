@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import errno
 import fcntl
-import logging
 import os
 import threading
 from time import monotonic
 from typing import TYPE_CHECKING
+
+from claudebench.core.telemetry.server_log import server_log
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
 
 EVERY_S = 1.0
 NO_FULL_SYNC = frozenset({errno.ENOTSUP, errno.ENOTTY, errno.EINVAL})  # the file system, such as SMB, has none
-logger = logging.getLogger("claudebench.core.store")
 
 
 def flush_to_disk(fd: int, *, data_only: bool = False) -> None:
@@ -85,7 +85,7 @@ class FsyncThread:
             return
         except OSError as error:
             self._failed = True
-            logger.error("cannot sync the store to disk: %s", error)  # noqa: TRY400 - a traceback would not help
+            server_log().error("cannot sync the store to disk: %s", error)
             return
         # After a failed sync the kernel may have dropped writes, so `behind_s` keeps growing.
         if paths and not self._failed:

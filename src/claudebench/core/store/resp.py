@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 import secrets
 from collections import deque
@@ -15,6 +14,7 @@ import hiredis
 import msgspec
 
 from claudebench.core.store.script import ScriptText
+from claudebench.core.telemetry.server_log import server_log
 from claudebench.core.telemetry.tracing import NO_SPAN, NoSpan, Span, begin_span
 from claudebench.errors import (
     ERRORS_BY_CODE,
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from claudebench.core.store.script import StoreFunction
     from claudebench.errors import Outcome
 
-log = logging.getLogger("claudebench.core.store")
 _pack = cast("Callable[[CommandArguments], bytes]", hiredis.pack_command)
 
 Argument = str | bytes | int
@@ -327,7 +326,7 @@ class RespProtocol(StoreSocket):
                     self._settle_group(group_size, reply, now)
             self.on_replies()
         except (hiredis.ProtocolError, IndexError) as error:
-            log.error("the store sent an invalid reply: %s", error)  # noqa: TRY400 - a traceback would not help
+            server_log().error("the store sent an invalid reply: %s", error)
             self.abort()
 
     def _flush(self) -> None:
@@ -488,7 +487,7 @@ def _engine_error(text: str) -> ClaudeBenchError:
 def unexpected_reply(text: str) -> Internal:
     """Log an unexpected reply; return the error for the caller, whose `reference` is in the log line."""
     reference = secrets.token_hex(4)
-    log.error("unexpected reply of the store: %s (reference %s)", text, reference)
+    server_log().error("unexpected reply of the store: %s (reference %s)", text, reference)
     error = Internal.logged_as(reference)
     error.__cause__ = hiredis.ReplyError(text)
     return error

@@ -9,7 +9,6 @@ folder.
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import signal
 from contextlib import contextmanager, suppress
@@ -31,6 +30,7 @@ from claudebench.core.store.engine import (
     send_commands,
 )
 from claudebench.core.store.fsync import FsyncThread
+from claudebench.core.telemetry.server_log import server_log
 from claudebench.errors import IncompatibleStore, SettingsError, Unavailable
 
 if TYPE_CHECKING:
@@ -50,8 +50,6 @@ RESTART_FIRST_S = 0.05
 RESTART_MAX_S = 1.0
 STABLE_AFTER_S = 10.0  # a store that ran for so long is restarted without delay
 LOG_BYTES_MAX = 4 * 1024 * 1024
-
-logger = logging.getLogger("claudebench.core.store")
 
 
 class EmbeddedStore:
@@ -154,7 +152,6 @@ class EmbeddedStore:
             await asyncio.to_thread(self._fsync_thread.stop)
             self._fsync_thread = None
         self.data_dir.clear_store()
-        logger.info("store %d stopped", self.pid)
         self.pid = 0
         self._process = None
         if not written:
@@ -218,7 +215,7 @@ class EmbeddedStore:
         (reply,) = await send_commands(self.socket_path, ("CONFIG", "SET", *options))
         if isinstance(reply, hiredis.ReplyError):
             raise IncompatibleStore(f"The running store, pid {self.pid}, cannot be configured: {reply}")
-        logger.warning("adopted store %d (%s) of a server that was killed", self.pid, orphan.engine)
+        server_log().warning("adopted store %d (%s) of a server that was killed", self.pid, orphan.engine)
 
     async def _start_new(self, engine: StoreEngine) -> None:
         """Check that no data file is missing, forget the previous store process, and start one on a new socket."""
@@ -239,7 +236,6 @@ class EmbeddedStore:
         self.while_loading()
         await self._wait_until_ready()
         self.data_dir.save_engine(engine)
-        logger.info("store %d (%s) is ready on %s", self.pid, engine, self.socket_path)
 
     async def _spawn(self, engine: StoreEngine) -> asyncio.subprocess.Process:
         """Start the process, which inherits only `store.lock` from this one."""
@@ -350,7 +346,7 @@ class EmbeddedStore:
         try:
             await asyncio.wait_for(self._wait_for_exit(), STOP_WITHIN_S)
         except TimeoutError:
-            logger.warning("store %d did not stop within %.0f s; killing it", self.pid, STOP_WITHIN_S)
+            server_log().warning("store %d did not stop within %.0f s; killing it", self.pid, STOP_WITHIN_S)
             self._signal(signal.SIGKILL)
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._wait_for_exit(), STOP_WITHIN_S)
@@ -373,14 +369,14 @@ class EmbeddedStore:
             if loop.time() - started_s > STABLE_AFTER_S:
                 backoff.reset()
             reason = self._with_log_path(self._last_log_line())
-            logger.error("store %d ended unexpectedly; restarting it: %s", self.pid, reason)
+            server_log().error("store %d ended unexpectedly; restarting it: %s", self.pid, reason)
             await backoff.wait()
             try:
                 self.data_dir.check_complete()
                 await self._start(engine)
                 self.restarts += 1
             except (IncompatibleStore, SettingsError, Unavailable, OSError) as error:
-                logger.warning("cannot restart the store, trying again: %s", error)
+                server_log().warning("cannot restart the store, trying again: %s", error)
                 with suppress(OSError):
                     await self._terminate()
 

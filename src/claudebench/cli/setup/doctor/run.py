@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+import structlog
 
 from claudebench.agents.doctor.checks import check_installed, check_sandbox
 from claudebench.agents.doctor.supported import AGENTS
@@ -81,6 +82,7 @@ def doctor(url: str, token_file: Path | None, json: bool) -> int:
     Shows their own sandboxes. Changes nothing. Exits with 1 if a check fails, or if an agent could not be checked.
     """
     logging.disable(logging.CRITICAL)
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())  # the findings report the store's problems
     if not json and sys.stdout.isatty():
         output.print_note("checking, also with each installed agent; this takes some seconds")
     results = run_checks(url, token_file)
