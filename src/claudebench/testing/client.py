@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import urlsplit
 
 from httptools import HttpParserUpgrade
+from msgspec import to_builtins
 
 from claudebench.client.connection import CHUNK_BYTES, ResponseReader
 from claudebench.client.typed_calls import ForwardedCommands
@@ -79,7 +80,7 @@ class RawClient:
             OSError: the server cannot be reached, or closed the connection.
         """
         request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params, "metadata": metadata or {}}
-        reply = (await self.post(self.path, json.dumps(request).encode())).json
+        reply = (await self.post(self.path, json.dumps(request, default=to_builtins).encode())).json
         if "result" in reply:
             self.position = reply.get("metadata", {}).get("position", "") or self.position  # a query has none
             return reply["result"]
