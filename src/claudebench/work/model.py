@@ -155,6 +155,81 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         """Who has written the work."""
         return ChangeAuthor(self.agent, self.is_from_user)
 
+    def enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
+        """Go to a phase, with the reason why the change has come back, if it has."""
+        self.phase = phase
+        self.feedback = feedback or {}
+
+    def inherit(self, earlier: RoundState) -> None:
+        """Continue the conversation, and keep the commit message, of a worktree that was removed."""
+        self.agent = earlier.agent
+        self.has_preset = earlier.has_preset
+        self.conversation = earlier.conversation
+        self.instructions_read = earlier.instructions_read
+        self.folder = earlier.folder
+        self.message = earlier.message
+        self.request = earlier.request
+
+    def begin_attempt(self, landed_revision: int) -> None:
+        """Forget the last attempt's submission, and record what has landed so far."""
+        self.submitted = ""
+        self.landed_revision = landed_revision
+
+    def forget_dropped(self, dropped_revision: int) -> None:
+        """Record that the work up to a revision has been taken out of the worktree."""
+        self.dropped_revision = dropped_revision
+        self.feedback = {}
+
+    def hand_to_agent(self, folder: str) -> None:
+        """End any takeover, because an agent is about to run in `folder`."""
+        self.takeover_start = ""
+        self.is_open_to_user = False
+        self.folder = folder
+
+    def begin_run(self, agent: str, conversation: str, *, has_preset: bool) -> None:
+        """Record the program that starts, and the conversation that it resumes, if any."""
+        self.agent = agent
+        self.has_preset = has_preset
+        self.conversation = conversation
+
+    def set_description(self, summary: str, message: str, *, is_reworded: bool) -> None:
+        """Record what was written about the work."""
+        self.summary = summary
+        self.message = message
+        self.is_reworded = is_reworded
+
+    def finish_work(self, request: str, rejections: int) -> None:
+        """Record which request and how many rejections the finished work takes into account."""
+        self.request = request
+        self.rejections = rejections
+
+    def record_submission(self, revision: Revision) -> None:
+        """Record the revision that goes to the merge queue."""
+        self.revision = revision.number
+        self.submitted = revision.snapshot.commit
+
+    def begin_takeover(self, head: str) -> None:
+        """Hand the work to the user. Their own commits begin after `head`, unless they have begun earlier."""
+        self.takeover_start = self.takeover_start or head
+        self.is_from_user = False
+        self.is_reworded = False
+        if self.phase is RoundPhase.SUBMIT:  # an agent must run if the task is handed back
+            self.phase = RoundPhase.WRITE
+
+    def set_user_message(self, message: str, head: str, *, is_reworded: bool) -> None:
+        """Replace the commit message, including what the user's commits up to `head` have contributed to it."""
+        self.message = message
+        self.is_reworded = is_reworded
+        self.takeover_start = head
+
+    def submit_for_user(self, request: str, rejections: int, instructions_read: int) -> None:
+        """Let the next attempt go to the merge queue without an agent."""
+        self.enter(RoundPhase.SUBMIT)
+        self.finish_work(request, rejections)
+        self.is_from_user = True
+        self.failures = 0
+        self.instructions_read = instructions_read
+
 
 class Snapshot(NamedTuple):
     """The content of a worktree, as a commit. The task's change is the difference from `base`, a landed commit."""

@@ -89,12 +89,12 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
             summary = worktree.state.message
     is_log = not ending.report.summary and not ending.answer
     message = find_message(summary, await attempt.series.commit_style(), is_log=is_log)
-    worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
+    chosen_message = message or await _choose_other_message(attempt, worktree, summary, start)
     # Without the heading, an explanation of why nothing has changed could be mistaken for a new message.
     is_repairing_message = worktree.state.is_reworded and worktree.state.phase is RoundPhase.REPAIR
     is_marked = has_message_heading(summary) or is_repairing_message
-    worktree.state.is_reworded = bool(message) and is_marked and attempt.change.awaits_revision
-    worktree.state.summary = summary
+    is_reworded = bool(message) and is_marked and attempt.change.awaits_revision
+    worktree.state.set_description(summary, chosen_message, is_reworded=is_reworded)
     if call := ending.report.waited_for:  # the agent has finished without it, and may not mention that
         attempt.report(ProgressKind.NOT_APPROVED, call)
         attempt.job.note(f"Nobody approved this call, so it did not run: {call}")
@@ -218,9 +218,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     )
 
     await attempt.programs.save_agent(job, program)
-    state.agent = program.name
-    state.has_preset = program.choice is not None
-    state.conversation = conversation
+    state.begin_run(program.name, conversation, has_preset=program.choice is not None)
     worktree.save_state()
     stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING
     attempt.show_stage(stage, program.name)

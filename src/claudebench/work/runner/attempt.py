@@ -9,7 +9,8 @@ import msgspec
 
 from claudebench.base.identity import member_of
 from claudebench.client.generated.types import InstructionProgress, NewTask, Task
-from claudebench.work.model import WorkerMetadata, read_metadata
+from claudebench.client.records.change import ChangeRecord, change_id_of
+from claudebench.work.model import RoundState, WorkerMetadata, read_metadata
 from claudebench.work.progress import (
     LABELS,
     Emit,
@@ -20,7 +21,8 @@ from claudebench.work.progress import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.client.records.change import ChangeAuthor, ChangeRecord, ChangeState, CodeChange, ScreeningFinding
+    from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.client.records.change import ChangeAuthor, ChangeState, CodeChange, ScreeningFinding
     from claudebench.client.worker.job import Job
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.repository import Repository
@@ -106,6 +108,15 @@ class CodingAttempt:
         details.set_author(author)
         return details
 
+    def take_reply(self, state: RoundState) -> None:
+        """Move the agent's reply out of a worktree's state. A worktree that is kept serves the next revision too."""
+        self.reply = state.reply
+        state.reply = ""
+
+    async def reload_change(self) -> None:
+        """Read the change's record again."""
+        self.change = await read_change(self.programs.server, self.job)
+
     async def update_change(
         self,
         state: ChangeState,
@@ -133,6 +144,13 @@ class CodingAttempt:
             details=mask(details),
             findings=mask(findings),
         )
+
+
+async def read_change(server: AsyncCommands, job: Job) -> ChangeRecord:
+    """Return the record of a task's change, or an empty one."""
+    change_id = change_id_of(job.id, job.task.created_at)
+    page = await server.change.list(ids=[change_id], details=True)
+    return page.changes[0] if page.changes else ChangeRecord(id=change_id)
 
 
 def describe_request(task: Task) -> str:

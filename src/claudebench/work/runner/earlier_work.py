@@ -18,13 +18,7 @@ def inherit_conversation(repository: Repository, worktree: Worktree, change: Cha
     state = worktree.state
     last_state = repository.conversations.get(change.id)
     if last_state and not state.agent and not state.takeover_start:
-        state.agent = last_state.agent
-        state.has_preset = last_state.has_preset
-        state.conversation = last_state.conversation
-        state.instructions_read = last_state.instructions_read
-        state.folder = last_state.folder
-        state.message = last_state.message
-        state.request = last_state.request
+        state.inherit(last_state)
 
 
 async def exclude_old_work(worktree: Worktree, change: ChangeRecord) -> None:
@@ -34,10 +28,8 @@ async def exclude_old_work(worktree: Worktree, change: ChangeRecord) -> None:
         worktree.exclude(state.submitted)
     if state.dropped_revision < change.dropped_revision or _is_superseded(state, change):
         await worktree.discard()
-        state.dropped_revision = change.dropped_revision
-        state.feedback = {}
-    state.submitted = ""
-    state.landed_revision = change.landed_revision
+        state.forget_dropped(change.dropped_revision)
+    state.begin_attempt(change.landed_revision)
     worktree.save_state()
 
 

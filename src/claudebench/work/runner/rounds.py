@@ -126,8 +126,7 @@ class TaskRounds:
 
     def _enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
         self._interrupted = ""
-        self._state.phase = phase
-        self._state.feedback = feedback or {}
+        self._state.enter(phase, feedback)
         self._worktree.save_state()
 
     async def _has_unread_instruction(self, step: Literal["check", "close"] = "check") -> bool:
@@ -149,10 +148,10 @@ class TaskRounds:
         is_resubmitted = state.revision > change.landed_revision
         if self._evicted and not is_resubmitted and not change.awaits_revision:
             # It may well apply and pass again, so no agent runs before it has been tried.
-            state.summary = read_summary(self._evicted[-1].message, change.title)
-            state.message = without_task_trailer(self._evicted[-1].message)
-            state.request = state.request or self._attempt.request
-            state.rejections = change.rejections
+            message = self._evicted[-1].message
+            summary = read_summary(message, change.title)
+            state.set_description(summary, without_task_trailer(message), is_reworded=state.is_reworded)
+            state.finish_work(state.request or self._attempt.request, change.rejections)
             self._enter(RoundPhase.SUBMIT)
         if is_allowed(state, change):
             self._enter(RoundPhase.SUBMIT)
@@ -190,9 +189,7 @@ class TaskRounds:
                 return
             if self._state.is_from_user:
                 raise AskUser(describe_return(self._job.id, self._state.feedback))
-            self._state.takeover_start = ""
-            self._state.is_open_to_user = False
-            self._state.folder = str(self._worktree.directory.relative_to(self._worktree.path))
+            self._state.hand_to_agent(str(self._worktree.directory.relative_to(self._worktree.path)))
             is_repair = self._state.phase is RoundPhase.REPAIR
             if is_repair and attempt.change.repairs >= REPAIRS_MAX:
                 await attempt.update_change(attempt.change.state, repairs=0)
@@ -207,8 +204,7 @@ class TaskRounds:
             await attempt.update_change(ChangeState.WORKING, reason=fit(reason, REASON_BYTES_MAX))
             await run_agent(attempt, self._worktree)
         self._worktree.clear_stale_manifests()
-        self._state.request = attempt.request
-        self._state.rejections = attempt.change.rejections
+        self._state.finish_work(attempt.request, attempt.change.rejections)
         self._enter(RoundPhase.SUBMIT)
         if is_repair:
             await attempt.update_change(ChangeState.WORKING, repairs=attempt.change.repairs + 1)
@@ -357,8 +353,7 @@ class TaskRounds:
         attempt = self._attempt
         snapshot = revision.snapshot
         self._interrupted = ""
-        self._state.revision = revision.number
-        self._state.submitted = snapshot.commit
+        self._state.record_submission(revision)
         self._worktree.save_state()
         if self._is_empty(snapshot) and not self._state.shown_conflicts:
             return LandingVerdict("unchanged")

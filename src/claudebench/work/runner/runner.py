@@ -9,7 +9,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from claudebench.base.retry import doubled_s
-from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange, change_id_of
+from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange
 from claudebench.client.records.pull_request import branch_of, is_pull_series
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.job import AskUser, Paused, SplitTask
@@ -28,7 +28,7 @@ from claudebench.work.model import (
 )
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
-from claudebench.work.runner.attempt import CodingAttempt
+from claudebench.work.runner.attempt import CodingAttempt, read_change
 from claudebench.work.runner.earlier_work import inherit_conversation
 from claudebench.work.runner.queues import LandingRoute, PullRequestMode, SeriesQueues
 from claudebench.work.runner.rounds import TaskRounds
@@ -132,7 +132,7 @@ class MergeQueueRunner:
     async def is_revision(self, job: Job) -> bool:
         """Return whether a task has come back because the user rejected its change."""
         was_held_before = job.epoch > 1
-        return was_held_before and (await self._read_change(job)).awaits_revision
+        return was_held_before and (await read_change(self.programs.server, job)).awaits_revision
 
     def pause(self, error: MergeQueuePaused | SetupFailed) -> None:
         """Stop claiming tasks until a problem that no task has caused is fixed."""
@@ -183,14 +183,14 @@ class MergeQueueRunner:
         """Do whatever the task still needs, and return the attempt with its change's final record."""
         repository, series, lander = route
         job.set_mask(repository.screener.mask)
-        if has_ended_pull and not _needs_work(job, await self._read_change(job)):
+        if has_ended_pull and not _needs_work(job, await read_change(self.programs.server, job)):
             base = WorkBase(await repository.git.resolve("HEAD"))  # `read_base` would create the landing branch
         else:
             base = await series.read_base()
         await repository.screener.load_values()
         attempt = CodingAttempt(
             job=job,
-            change=await self._read_change(job),
+            change=await read_change(self.programs.server, job),
             programs=self.programs,
             repository=repository,
             series=series,
@@ -213,12 +213,6 @@ class MergeQueueRunner:
             attempt.report(kind, _describe_landing(job, attempt.change.details or CodeChange()))
         return attempt
 
-    async def _read_change(self, job: Job) -> ChangeRecord:
-        """Return the record of a task's change, or an empty one."""
-        change_id = change_id_of(job.id, job.task.created_at)
-        page = await self.programs.server.change.list(ids=[change_id], details=True)
-        return page.changes[0] if page.changes else ChangeRecord(id=change_id)
-
     async def _work(self, attempt: CodingAttempt, base: WorkBase) -> None:
         """Open the task's worktree, run rounds until the change has landed, and clean up."""
         job = attempt.job
@@ -238,7 +232,7 @@ class MergeQueueRunner:
                 inherit_conversation(self.repository, worktree, earlier)
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree, base).run()
-                attempt.change = await self._read_change(job)
+                await attempt.reload_change()
                 if earlier.saved_branch and attempt.change.is_done:
                     await attempt.series.delete_restored(earlier, worktree)
                 await self._clean_up(attempt, worktree)
@@ -265,8 +259,7 @@ class MergeQueueRunner:
         if change.is_done and state.revision != change.landed_revision:
             leftovers = ["another change for this task"]
         else:
-            attempt.reply = state.reply
-            state.reply = ""  # a worktree that is kept serves the next revision too
+            attempt.take_reply(state)
             worktree.save_state()
             leftovers = await worktree.list_late_edits() or await worktree.remove()
         if leftovers:

@@ -20,7 +20,7 @@ from claudebench.work.commit_message import default_message, without_task_traile
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.git.commit_log import read_log
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, RoundPhase, WorkerMetadata, is_taken_over, read_metadata
+from claudebench.work.model import LANDED, WorkerMetadata, is_taken_over, read_metadata
 from claudebench.work.runner.attempt import describe_request
 from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
 from claudebench.work.worktrees.worktrees import SAVE_MESSAGE, UPDATE_MESSAGE
@@ -68,24 +68,17 @@ class TaskTakeover:
 
     def set_message(self, message: str) -> None:
         """Replace the commit message, including what the user's commits have contributed to it."""
-        self.worktree.state.message = message
-        self.worktree.state.is_reworded = self.change.is_in_series
-        self.worktree.state.takeover_start = self.worktree.head
+        self.worktree.state.set_user_message(message, self.worktree.head, is_reworded=self.change.is_in_series)
         self.worktree.save_state()
 
     async def prepare(self, base: WorkBase) -> None:
         """Bring the worktree up to date with its change, which may have landed, or been evicted or dropped."""
         worktree = self.worktree
-        state = worktree.state
         self._renew()
         location = WorkerMetadata(worktree=worktree.location)
         self._client.task.update(self.task.id, epoch=self.task.epoch, metadata=location.to_json())
         inherit_conversation(self._repository, worktree, self.change)
-        state.takeover_start = state.takeover_start or worktree.head_when_opened or worktree.head
-        state.is_from_user = False
-        state.is_reworded = False
-        if state.phase is RoundPhase.SUBMIT:  # an agent must run if the task is handed back
-            state.phase = RoundPhase.WRITE
+        worktree.state.begin_takeover(worktree.head_when_opened or worktree.head)
 
         old_base = worktree.base
         await exclude_old_work(worktree, self.change)
@@ -111,14 +104,7 @@ class TaskTakeover:
     def mark_submitted(self) -> None:
         """Record that the worktree's next attempt goes to the merge queue without an agent."""
         self._renew()
-        state = self.worktree.state
-        state.phase = RoundPhase.SUBMIT
-        state.is_from_user = True
-        state.feedback = {}
-        state.failures = 0
-        state.request = describe_request(self.task)
-        state.instructions_read = last_number(self.task)
-        state.rejections = self.change.rejections
+        self.worktree.state.submit_for_user(describe_request(self.task), self.change.rejections, last_number(self.task))
         self.worktree.save_state()
 
     def _renew(self) -> None:
