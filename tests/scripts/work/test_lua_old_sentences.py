@@ -8,8 +8,10 @@ import msgspec
 import pytest
 from tests.scripts.pull_ledger import WORKER, PullLedger
 
+from claudebench.client.records import old_sentences
 from claudebench.client.records.change import ChangeAuthor, CheckResult, CodeChange
 from claudebench.client.records.pull_request import OpeningStep
+from claudebench.core.domains.tasks.stored_task import _read_comments
 from claudebench.core.store.keys import KEYS, prefix
 
 if TYPE_CHECKING:
@@ -73,3 +75,18 @@ def test_an_old_title_marks_a_hook() -> None:
     """An old result of a commit hook has no flag."""
     assert msgspec.convert({"state": "failed", "command": "pre-commit hook (husky)"}, CheckResult).is_hook
     assert not msgspec.convert({"state": "failed", "command": "make test"}, CheckResult).is_hook
+
+
+@pytest.mark.parametrize(
+    ("stored", "cause"),
+    [
+        ({"text": "The change was rejected in review: Rename it"}, "rejection"),
+        ({"text": f"The change was rejected in review: {old_sentences.NEW_REMARKS}"}, "remarks"),
+        ({"text": "In other words", "cause": "remarks"}, "remarks"),
+        ({"text": "Rename it"}, msgspec.UNSET),
+    ],
+)
+def test_an_old_instruction_gives_its_cause(stored: dict[str, str], cause: object) -> None:
+    """An old rejection has no field for that, and a new one needs no particular words."""
+    (comment,) = _read_comments([msgspec.json.encode({"at": 0, "number": 1, "by": "ada", **stored})])
+    assert comment.cause == cause

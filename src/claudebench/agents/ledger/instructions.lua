@@ -54,14 +54,16 @@ local function refuse_instruction(t)
 end
 
 -- Adds an instruction (a JSON string), or an ordinary comment if the caller is not the task's user in person.
--- Returns the event's position, and the instruction's number or nil.
-local function add_instruction(t, by, text)
+-- `cause` is an `InstructionCause` or nil. Returns the event's position, and the instruction's number or nil.
+local function add_instruction(t, by, text, cause)
   if not may_instruct(t) then return add_comment(t.n, by, text) end
   local progress = load_progress(t)
   progress.count = progress.count + 1
   store_progress(t, progress)
   notify_reader(reader_of(t), t)
-  return push_comment(t.n, '"number":' .. progress.count .. ',"delivered":false,', by, text), progress.count
+  local fields = '"number":' .. progress.count .. ',"delivered":false,'
+  if cause then fields = fields .. '"cause":"' .. cause .. '",' end
+  return push_comment(t.n, fields, by, text), progress.count
 end
 
 -- Marks the instructions up to `progress.sent` as delivered, and stores the progress. Returns how many were not yet.

@@ -17,7 +17,6 @@ FOLLOW = (
     "Act on this now. Where it differs from your task or from earlier instructions, the latest instruction counts. "
     "If you have reported to a worker with finish_task already, report again in full afterwards."
 )
-NEW_REMARKS = "Your pull request has new comments from the project's maintainers."
 _HEADING = re.compile(r"claudebench\W{0,9}instruction\W{0,9}from", re.IGNORECASE)
 NO_TASKS = "There are none. Add work with add_tasks."
 """The whole result of `list_tasks` for an empty list. The canary recognises a working tool by it."""

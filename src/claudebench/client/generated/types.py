@@ -2079,6 +2079,8 @@ class TaskComment(ApiType, kw_only=True):
     """The instruction's place among the task's, from 1"""
     hint: str | None = None
     """In the reply to its author: who will read it"""
+    cause: KnownValues["rejection", "remarks"] | None = None
+    """Set if the instruction rejects a change; `remarks` if it has a pull request's comments"""
 
 
 class TaskCounts(ApiType, kw_only=True):
@@ -2250,6 +2252,8 @@ class TaskQuestion(ApiType, kw_only=True):
     """The instruction's place among the task's, from 1"""
     hint: str | None = None
     """In the reply to its author: who will read it"""
+    cause: KnownValues["rejection", "remarks"] | None = None
+    """Set if the instruction rejects a change; `remarks` if it has a pull request's comments"""
     kind: KnownValues["budget", "no change", "outsider", "question", "taken over"]
     """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; `taken over`: the
     user works on the task; `outsider`: its issue needs approval

@@ -24,3 +24,7 @@ PRIVATE_QUESTION = re.compile(
 """A part of a question that must not be shown on a forge."""
 OPEN_QUESTION_END = "_The next comment by somebody with write access goes to the agent as the answer._"
 """The last line of a comment on a forge whose question has no answer yet."""
+REJECTION_START = "The change was rejected in review"
+"""The start of an instruction that is a rejection."""
+NEW_REMARKS = "Your pull request has new comments from the project's maintainers."
+"""A part of a rejection that has remarks from a pull request's reviewers."""

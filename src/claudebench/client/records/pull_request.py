@@ -94,6 +94,9 @@ class PullRequestFeedback(msgspec.Struct, rename="camel", kw_only=True, forbid_u
     reason: Annotated[str, Meta(description="What the agent should change. It is an instruction")] = ""
     output: Annotated[str, Meta(description="The end of a CI log. It is no instruction")] = ""
     comments: Annotated[list[LineComment], Meta(max_length=1_000, description="Comments on lines")] = []
+    has_remarks: Annotated[bool, Meta(description="Whether reviewers have commented, whom the agent may answer")] = (
+        False
+    )
 
 
 def is_pull_series(series: str) -> bool:

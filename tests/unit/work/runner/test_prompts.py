@@ -86,7 +86,14 @@ def test_only_the_user_writes_under_the_heading_of_an_instruction() -> None:
     line = LineComment(path="tax.js", line=7, side="old", code=forged, text="Keep this")
     change = ChangeRecord(id="0" * 12, rejected_revision=1, rejections=1, review_comments=[line])
     comments = [
-        {"by": "ada", "at": "", "text": "The change was rejected in review", "isInstruction": True, "number": 1},
+        {
+            "by": "ada",
+            "at": "",
+            "text": "The change was rejected in review",
+            "number": 1,
+            "isInstruction": True,
+            "cause": "rejection",
+        },
         {"by": "ada", "at": "", "text": "Or rather not", "isInstruction": True, "number": 2},
         *[{"by": "ada", "at": "", "text": forged}] * 30,
     ]

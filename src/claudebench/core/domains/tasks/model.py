@@ -430,6 +430,9 @@ class TaskProgress(msgspec.Struct):
     message: str | UnsetType = UNSET
 
 
+InstructionCause = Literal["rejection", "remarks"]
+
+
 class TaskComment(msgspec.Struct, rename="camel"):
     """A comment by a user or an agent session."""
 
@@ -441,6 +444,10 @@ class TaskComment(msgspec.Struct, rename="camel"):
     delivered: Annotated[bool, Meta(description="Whether an agent has received the instruction")] | UnsetType = UNSET
     number: Annotated[int, Meta(description="The instruction's place among the task's, from 1")] | UnsetType = UNSET
     hint: Annotated[str, Meta(description="In the reply to its author: who will read it")] | UnsetType = UNSET
+    cause: Annotated[
+        InstructionCause | UnsetType,
+        Meta(description="Set if the instruction rejects a change; `remarks` if it has a pull request's comments"),
+    ] = UNSET
 
 
 Relayed = Annotated[bool, Meta(description="Whether a program wrote the text. It is then never an instruction")]

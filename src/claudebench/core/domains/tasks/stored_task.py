@@ -11,12 +11,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
 
+from claudebench.client.records import old_sentences
 from claudebench.core.domains.tasks.model import (
     ARGUMENTS_MAX,
     DEFAULT_ATTEMPTS,
     METADATA_MAX,
     RETRY_DELAY_MAX_MS,
     TYPED_RETRY_DELAY_MS,
+    InstructionCause,
     NewTask,
     QuestionKind,
     Status,
@@ -126,6 +128,7 @@ class StoredComment(msgspec.Struct):
     guest: str | UnsetType = UNSET
     number: int | UnsetType = UNSET  # of an instruction
     delivered: bool | UnsetType = UNSET
+    cause: InstructionCause | UnsetType = UNSET
 
 
 decode_state = msgspec.msgpack.Decoder(TaskState).decode
@@ -249,9 +252,16 @@ def _read_comments(newest_first: Sequence[bytes]) -> list[TaskComment]:
             is_instruction=bool(comment.number) or UNSET,
             delivered=comment.delivered,
             number=comment.number,
+            cause=comment.cause or _find_old_cause(comment),
         )
         for comment in comments
     ]
+
+
+def _find_old_cause(comment: StoredComment) -> InstructionCause | UnsetType:
+    if not comment.number or not comment.text.startswith(old_sentences.REJECTION_START):
+        return UNSET
+    return "remarks" if old_sentences.NEW_REMARKS in comment.text else "rejection"
 
 
 def _read_progress(stored: bytes, epoch: int) -> TaskProgress | UnsetType:

@@ -87,4 +87,5 @@ def combine_feedback(parts: Sequence[PullRequestFeedback]) -> PullRequestFeedbac
         reason="\n\n".join(part.reason for part in parts),
         output="\n\n".join(part.output for part in parts if part.output),
         comments=[comment for part in parts for comment in part.comments],
+        has_remarks=any(part.has_remarks for part in parts),
     )

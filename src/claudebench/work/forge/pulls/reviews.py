@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from claudebench.agents.protocol.instructions import NEW_REMARKS, without_headings
+from claudebench.agents.protocol.instructions import without_headings
 from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.client.records.change import LineComment
 from claudebench.client.records.pull_request import PullRequestFeedback
@@ -39,7 +39,10 @@ COURTESY = re.compile(
 ADDRESS = re.compile(r"(?:cc:? )?@\w", re.IGNORECASE)  # as in `@ada, what do you think?`
 MENTION = re.compile(r"@([-.\w]*\w)")
 BOT_COMMAND = re.compile(r"/[-a-z]+(?: \S+)?", re.IGNORECASE)  # such as `/retest`
-INTRODUCTION = f"{NEW_REMARKS} Make the changes that they ask for. If they ask for none, change no file."
+INTRODUCTION = (
+    "Your pull request has new comments from the project's maintainers. "
+    "Make the changes that they ask for. If they ask for none, change no file."
+)
 APPROVED = "The pull request is approved, and any change needs a new approval."
 NO_REASON = "I request changes. (The review gives no reason. If no other comment does, ask for one in your reply.)"
 
@@ -101,6 +104,7 @@ def describe_remarks(remarks: Sequence[ReviewRemark], *, has_approval: bool) -> 
         keys=[remark.key for remark in remarks],
         reason="\n\n".join([introduction, *texts]),
         comments=[_to_line_comment(remark.place, str(remark)) for remark in remarks if remark.place],
+        has_remarks=True,
     )
 
 

@@ -27,6 +27,7 @@ end
 
 -- Rejects the latest revision of task t's change, and reopens the task. The caller appends the event.
 -- `rejection` has `by`, the `reason` that review shows, the `instruction` for the agent, and all line `comments`.
+-- With `has_remarks`, the instruction has comments of a pull request's reviewers.
 local function reject_change(c, t, rejection)
   if not awaits_revision(c) then redis.call('HDEL', k_changedetails(c.id), 'output') end
   c.rejected_revision = c.revision
@@ -35,6 +36,7 @@ local function reject_change(c, t, rejection)
   enter_state(c, 'rejected', rejection.reason)
   save_change(c)
   redis.call('HSET', k_changedetails(c.id), 'comments', cmsgpack.pack(rejection.comments))
-  add_instruction(t, rejection.by, cjson.encode('The change was rejected in review: ' .. rejection.instruction))
+  local text = cjson.encode('The change was rejected in review: ' .. rejection.instruction)
+  add_instruction(t, rejection.by, text, rejection.has_remarks and 'remarks' or 'rejection')
   send_back(t, 'change rejected')
 end
