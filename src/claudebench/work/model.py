@@ -311,15 +311,15 @@ class TaskResult(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def read_metadata(task: Task) -> WorkerMetadata:
     """Return what workers have recorded in a task's metadata."""
-    return _read_valid_fields(task.metadata, WorkerMetadata)
+    return read_valid_fields(task.metadata, WorkerMetadata)
 
 
 def read_result(task: Task) -> TaskResult:
     """Return the known fields of a task's result, which can be any JSON."""
-    return _read_valid_fields(task.result, TaskResult)
+    return read_valid_fields(task.result, TaskResult)
 
 
-def _read_valid_fields(value: object, type_: type[OptionalFields]) -> OptionalFields:
+def read_valid_fields(value: object, type_: type[OptionalFields]) -> OptionalFields:
     """Convert JSON that anybody may have written. A key whose value has the wrong shape counts as absent."""
     valid = {}
     if isinstance(value, dict):

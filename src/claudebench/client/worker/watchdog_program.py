@@ -19,7 +19,13 @@ from select import select
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, TypedDict
+    from collections.abc import Callable
+    from typing import Any, TypedDict, TypeVar
+
+    from claudebench.client.client import Client
+    from claudebench.client.generated.types import UnregisterResult
+
+    Reply = TypeVar("Reply")
 
     class WatchdogSettings(TypedDict):
         """The settings that the worker sends as the first line of standard input."""
@@ -85,15 +91,15 @@ def _cover_for_blocked_worker(settings: "WatchdogSettings", silent_s: float) -> 
         _log("a function holds the interpreter lock or blocks the event loop; declare it with process=True")
     if silent_s % HEARTBEAT_EVERY_S != 0:
         return None
-    reply = _call(settings, "system.heartbeat")
-    return {task["id"] for task in reply["held"]} if reply else None
+    reply = _call(settings, lambda server: server.system.heartbeat(settings["instance"], timeout_s=TIMEOUT_S))
+    return {task.id for task in reply.held} if reply else None
 
 
 def _report_death(settings: "WatchdogSettings") -> None:
     """Kill a dead worker's pool processes, and unregister it, so that the server releases its tasks at once."""
     _kill_pool(settings["pool_mark"])
-    if reply := _call(settings, "instance.unregister", died=True):
-        _log(f"{settings['instance']} has died; released tasks: {', '.join(reply['released']) or 'none'}")
+    if reply := _unregister(settings, died=True):
+        _log(f"{settings['instance']} has died; released tasks: {', '.join(reply.released) or 'none'}")
 
 
 def _give_up(settings: "WatchdogSettings", lost: str) -> None:
@@ -102,7 +108,7 @@ def _give_up(settings: "WatchdogSettings", lost: str) -> None:
     _log(f"{lost} cannot be interrupted: a call holds the interpreter lock or the event loop; the worker {ending}")
     if settings["may_end"]:
         _kill_pool(settings["pool_mark"])
-    _call(settings, "instance.unregister")  # this uses no attempt of the other tasks
+    _unregister(settings, died=False)  # this uses no attempt of the other tasks
     if settings["may_end"] and _exists(settings["pid"]):
         os.kill(settings["pid"], signal.SIGXCPU)
 
@@ -135,17 +141,19 @@ def _find_status(pid: int) -> str:
         return ""
 
 
-def _call(settings: "WatchdogSettings", method: str, **params: "Any") -> "Any":
-    """Run a command in the worker's name. Return its result, or None if it fails.
+def _unregister(settings: "WatchdogSettings", *, died: bool) -> "UnregisterResult | None":
+    instance = settings["instance"]
+    return _call(settings, lambda server: server.instance.unregister(instance, died=died, timeout_s=TIMEOUT_S))
 
-    `params` are the fields of the command's request.
-    """
+
+def _call(settings: "WatchdogSettings", command: "Callable[[Client], Reply]") -> "Reply | None":
+    """Run a command with the worker's token. Return its result, or None if it fails."""
     from claudebench.client.client import Client  # noqa: PLC0415 - see above
     from claudebench.errors import ClaudeBenchError  # noqa: PLC0415
 
     try:
         with Client(**settings["client"]) as client:
-            return client.call(method, timeout_s=TIMEOUT_S, instanceId=settings["instance"], **params)
+            return command(client)
     except ClaudeBenchError:
         return None
 

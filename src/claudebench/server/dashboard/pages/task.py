@@ -26,7 +26,7 @@ from claudebench.server.dashboard.conversation import (
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
-from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles
+from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles, WorkerMetadata, read_valid_fields
 from claudebench.work.review.items import add_forge_records, read_item
 
 if TYPE_CHECKING:
@@ -92,13 +92,6 @@ SEARCHES_MAX = 10  # each reads 2,000 events
 OUTPUT_PAGES = 30
 OUTPUT_WAIT_MS = 300
 AXIS_MIN_MS = 60_000
-
-
-class WorkerMetadata(msgspec.Struct, rename="camel"):
-    """What `claudebench work` keeps in a task's metadata. `agent` can name a model, as in `claude:haiku`."""
-
-    agent: str = ""
-    changed_files: TaskFiles | None = None
 
 
 class TaskRow(NamedTuple):
@@ -404,10 +397,7 @@ async def _read_output(page: PageRequest, workspace: str, task: Task) -> list[Ta
 
 
 def _read_metadata(task: Task) -> WorkerMetadata:
-    try:
-        return msgspec.json.decode(task.metadata, type=WorkerMetadata)
-    except msgspec.ValidationError:  # any client can write the metadata
-        return WorkerMetadata()
+    return read_valid_fields(msgspec.json.decode(task.metadata), WorkerMetadata)
 
 
 def _collect_files(
