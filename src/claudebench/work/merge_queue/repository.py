@@ -7,6 +7,8 @@ import hashlib
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.work.commit_message import join_messages, read_summary
 from claudebench.work.git.command import Git
@@ -62,7 +64,7 @@ class Repository:
 
     def with_target(self, remote: str, target: str) -> Repository:
         """Return the same clone for work that is meant for a remote's branch."""
-        project = replace(self.project, remote=remote, target=target)
+        project = msgspec.structs.replace(self.project, remote=remote, target=target)
         return replace(self, project=project, screener=_create_screener(self.checkout, project))
 
     async def describe_ranges(
