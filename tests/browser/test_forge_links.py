@@ -49,7 +49,7 @@ async def test_issues_and_pull_requests(browser: Browser, tmp_path: Path) -> Non
             await check_layout(page)
 
         await page.goto("/w/hosted/")
-        await expect(page.locator("#merge-queue h3").last).to_have_text("Pull requests 1")
+        await expect(page.locator("#merge-queue h3").last).to_have_text("In pull request 1")
         await check_layout(page)
         await expect(page.locator("#attention > li")).to_have_count(1)
         await page.get_by_role("link", name="Read the issue").click()

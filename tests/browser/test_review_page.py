@@ -270,17 +270,17 @@ async def test_an_approval_is_undone_or_withdrawn(desk: ReviewDesk) -> None:
     await desk.press("Approve")
     await page.wait_for_url("**id=t-2")
     await add_landed(desk.client, "Add `clamp`", sample_change())
-    await expect(counts).to_have_text("2 to read · 1 approved")
+    await expect(counts).to_have_text("2 landed · 1 approved")
     await expect(page.locator(".entry-text code")).to_have_text("clamp")
     await desk.press("Undo")
     await page.wait_for_url("**id=t-1")
-    await expect(counts).to_have_text("3 to read · 0 approved")
+    await expect(counts).to_have_text("3 landed · 0 approved")
 
     await desk.press("Approve")
     await page.wait_for_url("**id=t-2")
     await desk.open("t-1")
     await desk.press("Withdraw approval")
-    await expect(counts).to_have_text("3 to read · 0 approved")
+    await expect(counts).to_have_text("3 landed · 0 approved")
 
 
 async def test_a_draft_follows_a_line_that_a_drop_has_moved(desk: ReviewDesk) -> None:

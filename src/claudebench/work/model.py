@@ -23,6 +23,7 @@ OptionalFields = TypeVar("OptionalFields", bound=msgspec.Struct)
 
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
+WORK_COMMAND = "claudebench work"
 TAKEN_OVER: Final = "taken over"
 """The kind of question that holds a task while its user works on it."""
 SUBMITTER_NAME = "takeover"  # of the worker that lands the work of a takeover
@@ -311,15 +312,15 @@ class TaskResult(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def read_metadata(task: Task) -> WorkerMetadata:
     """Return what workers have recorded in a task's metadata."""
-    return read_valid_fields(task.metadata, WorkerMetadata)
+    return _read_valid_fields(task.metadata, WorkerMetadata)
 
 
 def read_result(task: Task) -> TaskResult:
     """Return the known fields of a task's result, which can be any JSON."""
-    return read_valid_fields(task.result, TaskResult)
+    return _read_valid_fields(task.result, TaskResult)
 
 
-def read_valid_fields(value: object, type_: type[OptionalFields]) -> OptionalFields:
+def _read_valid_fields(value: object, type_: type[OptionalFields]) -> OptionalFields:
     """Convert JSON that anybody may have written. A key whose value has the wrong shape counts as absent."""
     valid = {}
     if isinstance(value, dict):

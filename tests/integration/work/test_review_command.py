@@ -62,9 +62,9 @@ class Morning:
         assert result.code == code, result.out + result.err
         return result
 
-    async def groups(self) -> dict[str, str]:
-        """Return the group of each item that review lists."""
-        return {item["id"]: item["group"] for item in json.loads((await self.review("--json")).out)["tasks"]}
+    async def statuses(self) -> dict[str, str]:
+        """Return the status of each item that review lists."""
+        return {item["id"]: item["status"] for item in json.loads((await self.review("--json")).out)["tasks"]}
 
     async def status(self, id_: str) -> Any:
         """Return a task's status."""
@@ -137,7 +137,7 @@ async def test_any_change_can_be_rejected(morning: Morning) -> None:
         printed = (await morning.review("reject", "t-1", "Call it vat")).out
 
     assert "claude, in the same conversation\nNo worker is alive. To continue, type: claudebench work" in printed
-    assert await morning.groups() == {"t-1": "rejected", "t-2": "landed", "t-3": "landed"}
+    assert await morning.statuses() == {"t-1": "sent_back", "t-2": "landed", "t-3": "landed"}
     assert "t-1 was rejected" in (await morning.review("merge", "t-1", "--yes", code=CONFLICT)).err
     assert "t-1 would be left out" in (await morning.review("merge", code=CONFLICT)).err
     await morning.review("merge", "t-2", "t-3")
@@ -203,7 +203,7 @@ async def test_a_drop_asks_before_it_affects_other_work(morning: Morning) -> Non
     assert await morning.status("t-1") == "completed"
 
     await morning.review("drop", "t-1", "--yes")
-    assert await morning.groups() == {"t-2": "evicted", "t-3": "question"}
+    assert await morning.statuses() == {"t-2": "sent_back", "t-3": "question"}
     assert "it has a conflict in a" in (await morning.review()).out
 
 
@@ -216,7 +216,7 @@ async def test_a_drop_states_that_a_landed_dependant_needs_an_answer(morning: Mo
     warning = (await morning.review("drop", "t-1", code=CONFLICT)).err
     assert "t-2 depends on t-1, and would wait for your decision" in warning
     assert "t-2 depends on t-1, and waits for your decision" in (await morning.review("drop", "t-1", "--yes")).out
-    assert await morning.groups() == {"t-2": "question"}
+    assert await morning.statuses() == {"t-2": "question"}
 
 
 async def test_a_drop_names_the_branch_of_work_that_never_landed(morning: Morning) -> None:
@@ -249,7 +249,7 @@ async def test_a_partial_merge_that_fails_changes_nothing(morning: Morning) -> N
     assert "a is missing" in (await morning.review("merge", "t-2", "--yes", code=CONFLICT)).err
 
     assert git(morning.top, "for-each-ref", "refs/heads") == branches
-    assert await morning.groups() == {"t-1": "landed", "t-2": "landed"}
+    assert await morning.statuses() == {"t-1": "landed", "t-2": "landed"}
 
 
 async def test_each_unusable_id_has_its_own_error(morning: Morning) -> None:
@@ -310,10 +310,10 @@ async def test_a_drop_only_closes_a_probably_merged_change(morning: Morning) -> 
     edited = git(morning.top, "show", f"{LANDED}:a").replace("this is line 20", "something else entirely")
     commit_files(morning.top, {"a": f"{edited}\n"})
 
-    assert await morning.groups() == {"t-1": "probably merged"}
+    assert await morning.statuses() == {"t-1": "probably_merged"}
     assert "review drop t-1` closes it, and your branch keeps it" in (await morning.review()).out
     assert "t-1 is closed" in (await morning.review("drop", "t-1")).out
-    assert (await morning.groups(), await morning.status("t-1")) == ({}, "completed")
+    assert (await morning.statuses(), await morning.status("t-1")) == ({}, "completed")
 
 
 async def test_unwanted_work_on_the_target_is_reported(morning: Morning) -> None:
@@ -328,7 +328,7 @@ async def test_unwanted_work_on_the_target_is_reported(morning: Morning) -> None
     assert "the target branch has the rejected revision" in summary
     assert "you dropped it, but the target branch has it" in summary
     await morning.review("drop", "t-2")
-    assert await morning.groups() == {"t-1": "rejected"}
+    assert await morning.statuses() == {"t-1": "sent_back"}
 
 
 async def test_a_merge_is_listed_until_it_is_pushed(morning: Morning, tmp_path: Path) -> None:
@@ -340,10 +340,10 @@ async def test_a_merge_is_listed_until_it_is_pushed(morning: Morning, tmp_path: 
     assert "main is not pushed to origin yet" in (await morning.review("merge", "t-2", "--yes")).out
 
     git(morning.top, "remote", "set-url", "origin", f"{remote}.gone")
-    assert await morning.groups() == {"t-1": "landed", "t-2": "unpushed"}
+    assert await morning.statuses() == {"t-1": "landed", "t-2": "unpushed"}
     git(morning.top, "remote", "set-url", "origin", remote)
     git(morning.top, "push", "--quiet", "origin", "main")
-    assert await morning.groups() == {"t-1": "landed"}
+    assert await morning.statuses() == {"t-1": "landed"}
 
 
 async def test_git_decides_what_can_be_merged(morning: Morning) -> None:
@@ -352,10 +352,10 @@ async def test_git_decides_what_can_be_merged(morning: Morning) -> None:
     git(morning.top, "branch", "--force", LANDED, "main")
     await add_landed(morning.client, "Landed elsewhere", sample_change())
 
-    assert await morning.groups() == {"t-1": "set aside", "t-2": "elsewhere"}
+    assert await morning.statuses() == {"t-1": "set_aside", "t-2": "elsewhere"}
     await morning.client.call("task.retry", id="t-1")
     await morning.work()
-    assert await morning.groups() == {"t-1": "landed", "t-2": "elsewhere"}
+    assert await morning.statuses() == {"t-1": "landed", "t-2": "elsewhere"}
 
 
 async def test_the_whole_diff_of_a_failed_task_comes_from_its_branch(morning: Morning) -> None:
@@ -366,7 +366,7 @@ async def test_the_whole_diff_of_a_failed_task_comes_from_its_branch(morning: Mo
 
     printed = (await morning.review("t-2")).out
 
-    assert printed.startswith("t-2    still fails")
+    assert printed.startswith("t-2    failed")
     assert printed.endswith("+the end\n")
     assert "earlier" not in printed
 
@@ -390,7 +390,7 @@ async def test_a_change_in_the_queue_is_explained(morning: Morning) -> None:
     holder = {"taskId": "t-1", "epoch": held["epoch"], "series": "main"}
     for state, reason, text in (
         ("queued", "", "waits for its check"),
-        ("checking", "", "is being checked"),
+        ("checking", "", "checking"),
         ("conflict", "a.py", "has a conflict in a.py"),
     ):
         await morning.client.call("change.update", **holder, state=state, reason=reason)
@@ -416,7 +416,7 @@ async def test_without_the_repository_the_server_is_the_source(morning: Morning,
     morning.top = tmp_path
 
     summary = (await morning.review()).out
-    assert summary.startswith("2 landed on claudebench/landed, unchecked · 1 asks you · 1 still fails · 1 changed no")
+    assert summary.startswith("2 landed on claudebench/landed, unchecked · 1 asks you · 1 failed · 1 changed no")
     for part in ("or as an option?", "1 failed, 48 passed", "slug.worktrees/t-4", "waits for t-4", "t-5 --accept"):
         assert part in summary
     assert "\npaused: the check fails" in summary

@@ -127,7 +127,7 @@ async def test_the_screen_shows_the_queue(shop: WatchedShop) -> None:
             r"checking t-1 · [1-9]\d* s",
             "waits for its check: t-2",
             rf"{question_id} +an agent asks, \d+ s: deploy .*\nanswer with: claudebench approval watch",
-            "1 working · 1 being checked · 1 waiting · 1 in the backlog",
+            "1 working · 1 checking · 1 waiting · 1 in the backlog",
         )
         await shop.client.call("approval.close", id=question_id, reason="the agent has ended")
         await eventually(lambda: "approval" not in last_frame(terminal))

@@ -14,11 +14,12 @@ from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
 from claudebench.cli.review import git_programs
 from claudebench.client.records.change import CheckResult, CodeChange
-from claudebench.work.model import FOLLOW_UP_HEADING, excerpt_output
+from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, excerpt_output
 from claudebench.work.programs.program import last_line
 from claudebench.work.review.diff.model import SIGNS
 from claudebench.work.review.diff.parser import FILE_START
-from claudebench.work.review.items import ReviewItem, count_groups
+from claudebench.work.review.items import ReviewItem, count_by_heading
+from claudebench.work.review.status import ChangeStatus
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -31,7 +32,7 @@ Line = tuple[str, str]
 LINE_MAX = 400  # characters
 OUTPUT_LINES = 20  # shown from the end of the check output
 PASSED_OUTPUT_LINES = 3
-HEALTHY_GROUPS = ("landed", "pull request", "no task", "elsewhere")
+HEALTHY_HEADINGS = (ChangeStatus.LANDED, ChangeStatus.PULL_REQUEST, ChangeStatus.ELSEWHERE)
 REVIEW_COMMANDS = ("review --web", "review -i", "review --diff", "review merge")
 KINDS_BY_SIGN = {sign: kind for kind, sign in SIGNS.items()}
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
@@ -63,15 +64,17 @@ def print_change(item: ReviewItem, comparison: RevisionDiff | None) -> None:
 
 
 def _summarise(overview: ReviewOverview) -> Iterator[Line]:
-    """Yield a headline with the size of each group, then the warnings, then the tasks."""
-    headline = count_groups(overview.tasks)
-    if "landed" in headline:
-        headline["landed"] += ", check passes" if overview.check == "passed" else ", unchecked"
+    """Yield a headline with the number of tasks under each heading, then the warnings, then the tasks."""
+    counts = count_by_heading(overview.tasks)
+    if ChangeStatus.LANDED in counts:
+        check = "check passes" if overview.check == "passed" else "unchecked"
+        counts[ChangeStatus.LANDED] += f" on {LANDED}, {check}"
+    headline = list(counts.values())
     if approved := sum(_is_approved(item) for item in overview.tasks):
-        headline["approved"] = f"{approved} approved"
+        headline.append(ChangeStatus.APPROVED.describe_count(approved))
     if usage := describe_usage(overview.usage or {}):
-        headline["usage"] = usage
-    yield "file", " · ".join(headline.values()) or "Nothing waits for review."
+        headline.append(usage)
+    yield "file", " · ".join(headline) or "Nothing waits for review."
     for reason in overview.pauses:
         yield "warning", f"paused: {_indent(reason).lstrip()}"
     if overview.unattended:
@@ -83,7 +86,7 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
 
 def _has_row(item: ReviewItem) -> bool:
     """Return whether the summary lists a task. An open task without a worktree is only counted."""
-    return item.group != "open" or bool(item.worktree)
+    return item.heading is not ChangeStatus.NOT_FINISHED or bool(item.worktree)
 
 
 def _summarise_task(item: ReviewItem) -> Iterator[Line]:
@@ -97,11 +100,11 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     if item.detail:
         details.append(item.detail)
     check_error = last_line(change.check.output)
-    if item.group == "check failed" and check_error not in item.detail:
+    if item.status is ChangeStatus.FAILED and change.check.has_failed and check_error not in item.detail:
         details.append(check_error)
     details += [*item.notes, *item.check_caveats]
     if item.worktree:
-        state = "in progress" if item.status == "in_progress" else "work is kept"
+        state = "in progress" if item.task_status == "in_progress" else "work is kept"
         details.append(f"{state} in {item.worktree}")
     for detail in details:
         yield "same", f"       {shorten(detail)}"
@@ -126,13 +129,14 @@ def _describe_merge_request(item: ReviewItem) -> Iterator[Line]:
 def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line]:
     """Yield the commands that the user can run next. Only a task that needs a decision is named as an example."""
     commands = list(REVIEW_COMMANDS) if any(item.is_mergeable for item in overview.tasks) else []
-    examples: dict[str, ReviewItem] = {}
+    examples: dict[tuple[ChangeStatus | None, bool], ReviewItem] = {}
     for item in overview.tasks:
-        example = msgspec.structs.replace(item, id="ID") if item.group in HEALTHY_GROUPS else item
-        group = "failed" if item.group == "check failed" else item.group  # both have the same commands
-        examples.setdefault(group, example)
+        if item.commands:
+            examples.setdefault((item.heading, bool(item.task_status)), item)  # without a task, fewer commands apply
     for example in examples.values():
-        commands += [command for command in example.commands if command not in commands]
+        name = "ID" if example.heading in HEALTHY_HEADINGS else example.id
+        offered = [command.format(id=name) for command in example.commands]
+        commands += [command for command in offered if command not in commands]
     if not all(_has_row(item) for item in overview.tasks):
         commands.append("task list")
     option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"
@@ -238,16 +242,12 @@ def _describe_check(check: CheckResult, *, with_passed_output: bool) -> Iterator
 
 
 def _title(item: ReviewItem) -> str:
-    """Return a task's row: its id, state, text, size and usage."""
-    label = "approved" if _is_approved(item) else item.label
-    title = f"{item.id:<5}  {label:<15}  {shorten(item.text)}  {item.size}".rstrip()
+    """Return a task's row: its id, status, text, size and usage."""
+    title = f"{item.id:<5}  {item.label:<15}  {shorten(item.text)}  {item.size}".rstrip()
     if item.revision > 1:
         title += f"  revision {item.revision}"
-    if (
-        item.group in {"landed", "pull request", "no task", "session"}
-        and item.change
-        and item.change.check.state == "unchecked"
-    ):
+    is_finished = item.heading in {ChangeStatus.LANDED, ChangeStatus.PULL_REQUEST, ChangeStatus.COMPLETED}
+    if is_finished and item.change and item.change.check.state == "unchecked":
         title += "  unchecked"
     if usage := describe_usage(item.usage):
         title += f"  {usage}"

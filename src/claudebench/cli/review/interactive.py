@@ -13,10 +13,10 @@ from claudebench.cli.caller import current_user_name
 from claudebench.cli.issue_import import ask_for_approval
 from claudebench.cli.review import display, git_programs, results
 from claudebench.cli.review.comments import RejectionDraft
-from claudebench.client.records.issue import OUTSIDER
 from claudebench.errors import ClaudeBenchError, Conflict
 from claudebench.work.model import list_names
 from claudebench.work.review import decisions, overview
+from claudebench.work.review.status import ChangeStatus
 
 if TYPE_CHECKING:
     from claudebench.cli.review.steps import TerminalReview
@@ -79,8 +79,8 @@ class ShownChange:
         applies = {
             "approve": self.item.is_mergeable and not self.item.approved_by,
             "unapprove": self.item.approved_by,
-            "reject": self.item.status,  # without a task, there is no agent
-            "comment": self.item.status,
+            "reject": self.item.task_status,  # without a task, there is no agent
+            "comment": self.item.task_status,
             "whole": self.since_rejection,
         }
         return [answer for answer in ANSWERS if applies.get(answer, True)]
@@ -97,7 +97,7 @@ class InteractiveReview:
     def step_through(self, name: str | None) -> None:
         """Ask about one change, or about all that are not approved. Then offer to merge the approved ones."""
         items = overview.list_items(self._client, self._review.read_series())
-        issues = [item.id for item in items if item.group == OUTSIDER and name in {None, item.id}]
+        issues = [item.id for item in items if item.status is ChangeStatus.OUTSIDER and name in {None, item.id}]
         for task_id in issues:
             ask_for_approval(self._client, task_id)
         if name in issues:
@@ -150,7 +150,7 @@ class InteractiveReview:
                 self._run(decisions.approve(self._client, change.series, name))
                 output.print_text(f"{name} is approved")
             case "unapprove":
-                self._client.call("change.approve", id=change.item.change_id, digest=change.item.digest, approved=False)
+                self._client.change.approve(change.item.change_id, digest=change.item.digest, approved=False)
                 output.print_text(f"{name} is no longer approved")
             case "reject" | "comment":
                 is_sent = self._reject(change) if answer == "reject" else self._comment(change)

@@ -6,7 +6,7 @@
     waits for its check: t-4, t-5
     q-1  codex-1 asks, 3 s: git push
     answer with: claudebench approval watch, or: claudebench approval allow|deny ID
-    2 working · 2 being checked · 2 waiting · 9 in the backlog
+    2 working · 2 checking · 2 waiting · 9 in the backlog
 
 No line wraps, and long lists are cut: a line that scrolls out of the terminal could not be erased any more.
 """
@@ -125,7 +125,7 @@ class WorkerScreen:
     def _summarise(self, rows: list[RunningTaskRow]) -> WorkerScreenLine:
         counts = {
             "working": sum(row.stage in ACTIVE_STAGES for row in rows),
-            "being checked": sum(row.stage is TaskStage.CHECKING for row in rows),
+            TaskStage.CHECKING.label: sum(row.stage is TaskStage.CHECKING for row in rows),
             "waiting": sum(row.stage in WAITING_STAGES for row in rows),
             "in the backlog": self.backlog,
         }

@@ -130,6 +130,12 @@ class AskingTask(ApiType, kw_only=True):
     epoch: int
     text: str
     question: TaskQuestion
+    status: KnownValues[
+        "approved", "blocked", "checking", "completed", "dropped", "elsewhere", "failed", "landed", "merge_failed",
+        "merge_requested", "merged", "merged_anyway", "no_change", "not_finished", "not_landed", "outsider",
+        "over_budget", "probably_merged", "pull_request", "question", "queued", "repairing", "sent_back", "set_aside",
+        "stopped", "taken_over", "unpushed", "working",
+    ]
     member: str = ""
 
 
@@ -324,13 +330,15 @@ class ChangeFinishResult(ApiType, kw_only=True):
 
 
 class ChangeGroup(ApiType, kw_only=True):
-    """One user's open changes in one stage. `member` is '' for the server's owner, and `oldest` has up to four."""
+    """One user's open changes with one status. `member` is '' for the server's owner, and `oldest` has up to four."""
 
     workspace: str
     member: str
-    stage: KnownValues[
-        "approved", "checking", "in_repair", "landed", "merge_failed", "merge_requested", "merged_anyway",
-        "probably_merged", "pull_request", "queued", "set_aside", "working",
+    status: KnownValues[
+        "approved", "blocked", "checking", "completed", "dropped", "elsewhere", "failed", "landed", "merge_failed",
+        "merge_requested", "merged", "merged_anyway", "no_change", "not_finished", "not_landed", "outsider",
+        "over_budget", "probably_merged", "pull_request", "question", "queued", "repairing", "sent_back", "set_aside",
+        "stopped", "taken_over", "unpushed", "working",
     ]
     count: int
     oldest: list[ChangeTitle]

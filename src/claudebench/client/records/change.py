@@ -34,7 +34,7 @@ CiState = Literal["none", "pending", "passed", "failed", "needs_person"]
 
 
 class ChangeState(StrEnum):
-    """The state of a change. Entering a state appends the event `change.STATE`."""
+    """The last transition of a change, which has appended the event `change.STATE`. Users see a status instead."""
 
     WORKING = "working"  # an agent writes the next revision
     QUEUED = "queued"  # the revision waits for its check
@@ -205,6 +205,9 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     ] = []
     depends_on: Annotated[list[str], Meta(description="The tasks whose changes it builds on")] = []
     reason: Annotated[str, Meta(description="Why it is in this state, such as the user's reason for a rejection")] = ""
+    is_in_repair: Annotated[
+        bool, Meta(description="Its worker is repairing a conflict or a failed check, or is about to")
+    ] = False
     details: Annotated[
         CodeChange | None, Meta(description="Its files, check and summary. The diff is empty unless it was requested")
     ] = None
@@ -230,6 +233,11 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     def is_in_series(self) -> bool:
         """Whether the series should have a revision of this change."""
         return self.landed_revision > max(self.removed_revision, self.merged_revision)
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether the series should have a revision that no decision keeps from being merged."""
+        return self.is_in_series and self.accepts(self.landed_revision)
 
     @property
     def is_done(self) -> bool:
@@ -301,18 +309,6 @@ def change_id_of(task_id: str, created_at: str) -> str:
     created_ms = round(datetime.fromisoformat(created_at).timestamp() * 1000)
     # SHA-1 is the only hash that the store's scripts have.
     return hashlib.sha1(f"{task_id} {created_ms}".encode(), usedforsecurity=False).hexdigest()[:CHANGE_ID_LENGTH]
-
-
-def describe_progress(state: ChangeState, reason: str) -> str:
-    """Return what is happening to a held task's change, such as `is being checked`; '' if there is nothing to add."""
-    descriptions = {
-        ChangeState.WORKING: reason,
-        ChangeState.QUEUED: reason or "waits for its check",
-        ChangeState.CHECKING: "is being checked",
-        ChangeState.CONFLICT: f"has a conflict in {reason}, and waits to be repaired",
-        ChangeState.CHECK_FAILED: "has failed the check, and waits to be repaired",
-    }
-    return descriptions.get(state, "")
 
 
 def saved_branch_name(task_id: str, change_id: str, revision: int) -> str:

@@ -13,7 +13,7 @@ from claudebench.base.identity import member_of
 from claudebench.base.machine.workspace import without_hash
 from claudebench.errors import join_names
 from claudebench.server.dashboard.agent_rows import read_agents_and_questions
-from claudebench.work.model import TAKEN_OVER
+from claudebench.work.review.status import ChangeStatus
 from claudebench.work.review.waiting import ChangeGroup, count_waiting, describe_waiting, waiting_by_workspace
 
 if TYPE_CHECKING:
@@ -148,7 +148,8 @@ class Attention:
         for task in self.problems.asking:
             id_ = f"asking-{task.workspace}-{task.id}-{task.epoch}"
             text = f"{task.id} waits for your answer: {task.text}"
-            yield AttentionItem(task.workspace, id_, text, "quiet" if task.question.kind == TAKEN_OVER else "alert")
+            is_taken_over = task.status is ChangeStatus.TAKEN_OVER
+            yield AttentionItem(task.workspace, id_, text, "quiet" if is_taken_over else "alert")
         for workspace, groups in self.reviews.items():  # quiet, because the end of the run brings the one notice
             yield AttentionItem(workspace, f"review-{workspace}", describe_waiting(count_waiting(groups)), "quiet")
         for agent in self.asking_agents:

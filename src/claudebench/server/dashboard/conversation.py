@@ -21,7 +21,7 @@ from claudebench.server.dashboard.rendering import show_controls
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from claudebench.core.domains.tasks.model import TaskComment
+    from claudebench.core.domains.tasks.model import Task, TaskComment
     from claudebench.core.domains.tasks.output import TaskOutputPart
 
 # An open page is requested again after every event, so its size is limited.
@@ -43,6 +43,7 @@ class ConversationEntry:
     text: str
     author: str = ""
     is_delivered: bool = False
+    is_question: bool = False  # the one for which the task waits
 
 
 class Conversation(NamedTuple):
@@ -53,10 +54,10 @@ class Conversation(NamedTuple):
 
 
 def build_conversation(
-    parts: Sequence[TaskOutputPart], comments: Sequence[TaskComment], notes: Iterable[ConversationEntry], limit: int
+    parts: Sequence[TaskOutputPart], task: Task, notes: Iterable[ConversationEntry], limit: int
 ) -> Conversation:
     """Return the latest `limit` entries, and all of the user's messages. Hostile Markdown can make this slow."""
-    entries = [_read_comment(number, comment) for number, comment in enumerate(comments)]
+    entries = [_read_comment(number, comment, task) for number, comment in enumerate(task.comments or [])]
     entries += [_read_part(part) for part in parts if part.text.strip()]
     entries += notes
     entries.sort(key=lambda entry: entry.at_ms)
@@ -67,7 +68,11 @@ def build_conversation(
     return Conversation(shown, len(entries) - len(shown))
 
 
-def _read_comment(number: int, comment: TaskComment) -> ConversationEntry:
+def _read_comment(number: int, comment: TaskComment, task: Task) -> ConversationEntry:
+    is_question = False
+    if task.question and task.question.kind == "question":
+        # One script stores a question and adds it as a comment, so both have the same time.
+        is_question = (task.question.at, task.question.by) == (comment.at, comment.by)
     return ConversationEntry(
         id=f"comment-{number}",
         at_ms=unix_ms(comment.at),
@@ -75,6 +80,7 @@ def _read_comment(number: int, comment: TaskComment) -> ConversationEntry:
         text=comment.text,
         author=comment.by,
         is_delivered=bool(comment.delivered),
+        is_question=is_question,
     )
 
 

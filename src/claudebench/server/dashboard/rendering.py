@@ -24,6 +24,7 @@ from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.dashboard.page import KEYS, SECTIONS, SERVER_SECTIONS, PageContent
 from claudebench.server.transports.http import HttpResponse
+from claudebench.work.review.status import ChangeStatus, NextCommand
 
 if TYPE_CHECKING:
     from claudebench.server.dashboard.attention import Attention
@@ -122,6 +123,7 @@ def _environment() -> Environment:
     environment.globals |= {"asset": asset_url, "icon": icon, "since": since, "clock": clock}
     environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
     environment.globals |= {"member_of": member_of, "count_noun": count_noun}
+    environment.globals |= {"ChangeStatus": ChangeStatus, "NextCommand": NextCommand}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
     environment.filters |= {"code_spans": format_code_spans}

@@ -7,6 +7,7 @@
 --   number          its place in lists
 --   epoch           the task's epoch when its holder last wrote the change
 --   queued_ms       since when it has been queued or checking
+--   is_repair       the state is `working`, and the agent repairs the change; nil if no worker has stated it
 --   is_unaccepted   it was dropped, but the target has it
 --   listed_in       the series whose list has it
 --   details_revision, details_digest   the landed revision that the latest details describe, and its digest
@@ -110,6 +111,7 @@ local function enter_state(c, state, reason)
   c.merge_problem = nil
   c.state = state
   c.reason = reason or ''
+  c.is_repair = nil
   c.is_unaccepted = nil
   c.updated_ms = now_ms
 end

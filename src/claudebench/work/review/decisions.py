@@ -5,14 +5,12 @@ A drop and a merge each have a preview, which takes no lock. The queue thus keep
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from claudebench.client.generated.types import Task
 from claudebench.client.records.change import (
     ChangeOutcome,
-    ChangeRecord,
     ChangeState,
     CheckResult,
     LineComment,
@@ -28,9 +26,10 @@ from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import is_taken_over
-from claudebench.work.review.items import UNFINISHED, read_item
+from claudebench.work.model import WORK_COMMAND, is_taken_over
+from claudebench.work.review.items import read_item
 from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
+from claudebench.work.review.status import UNFINISHED
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -149,14 +148,14 @@ def preview_allow(client: Client, name: str) -> ReviewAllowance:
     return ReviewAllowance(
         change.name,
         change.record.findings,
-        bool(change.task and is_taken_over(msgspec.convert(change.task, Task))),
+        bool(change.task and is_taken_over(change.task)),
         is_pull_series(change.record.series),
     )
 
 
 def allow(client: Client, allowance: ReviewAllowance) -> None:
     """Allow the previewed findings. The server refuses if the change has others by now."""
-    client.call("change.allow", id=allowance.id, fingerprints=[finding.fingerprint for finding in allowance.findings])
+    client.change.allow(allowance.id, fingerprints=[finding.fingerprint for finding in allowance.findings])
 
 
 async def approve(client: Client, series: ReviewedSeries, name: str) -> None:
@@ -169,7 +168,7 @@ async def approve(client: Client, series: ReviewedSeries, name: str) -> None:
     if not change.record or change.record.digest != digest:
         async with series.landing.take_turn() as view:
             await series.landing.refresh_details(view, [change.id])
-    client.call("change.approve", id=change.id, digest=digest)
+    client.change.approve(change.id, digest=digest)
 
 
 async def reject(
@@ -188,19 +187,19 @@ async def reject(
         Conflict: `digest` is given, and the server has another one by now.
     """
     change = find_change(client, series, name)
-    identity = _identify(series, change)
+    landed = _report_unrecorded(series, change)
     if series:  # their code comes from git, and only this clone knows the values of its ignored files
         comments = series.repository.screener.mask(list(comments))
-        identity |= await _correct_stored_diff(series, change)
-    reply = client.call(
-        "change.reject",
+        landed = await _correct_stored_diff(series, change) or landed
+    record = client.change.reject(
+        change.id,
         reason=reason,
-        comments=msgspec.to_builtins(comments),
-        instanceId=author,
+        comments=list(comments),
+        instance_id=author,
         digest=digest,
-        **identity,
+        series=series.landing.name if series and landed else None,
+        landed=landed,
     )
-    record = msgspec.convert(reply, ChangeRecord)
     rejection = ReviewRejection(
         id=record.task_id,
         was_merged=record.merged_revision >= record.landed_revision > 0,
@@ -210,12 +209,12 @@ async def reject(
         rejection.was_merged |= series.is_unpushed(record.id)
         state = series.repository.conversations.get(record.id)
         rejection.agent = state.agent if state and state.conversation else ""
-    why = client.call("task.why", id=record.task_id)
+    why = client.task.why(record.task_id)
     # A busy worker takes the task by itself.
-    if why["status"] == "pending" and why.get("nextStep") and why["reason"] != "capacity":
-        rejection.obstacle = why["explanation"]
-        rejection.next_step = why["nextStep"]
-        if is_pull_series(record.series) and rejection.next_step == "claudebench work":
+    if why.status == "pending" and why.next_step and why.reason != "capacity":
+        rejection.obstacle = why.explanation
+        rejection.next_step = why.next_step
+        if is_pull_series(record.series) and why.next_step == WORK_COMMAND:
             rejection.next_step = PULL_REQUESTS_COMMAND
     return rejection
 
@@ -256,10 +255,13 @@ async def drop(
         if preview.only_closes and in_git.record.is_in_series:
             # The server must first record that it is probably merged, or the drop would cancel its task.
             await series.landing.rebuild()
-    reply = client.call("change.drop", instanceId=author, digest=digest, **_identify(series, change))
+    landed = _report_unrecorded(series, change)
+    record = client.change.drop(
+        change.id, instance_id=author, digest=digest, series=series.landing.name if landed else None, landed=landed
+    )
     result = ReviewDrop(
         id=change.name,
-        branch=msgspec.convert(reply, ChangeRecord).saved_branch,
+        branch=record.saved_branch,
         only_closed=preview.only_closes,
         dependents=preview.dependents,
         pull_request=preview.pull_request or msgspec.UNSET,
@@ -285,7 +287,7 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
     Raises:
         Unauthorized: the client has only an agent's credentials.
     """
-    user = client.call("change.request_merge", changes=[])["user"]
+    user = client.change.request_merge(changes=[]).user
     change_ids = []
     for name in names:
         change = find_change(client, series, name)
@@ -339,31 +341,26 @@ def list_affected(removals: Iterable[ChangeRemoval]) -> list[AffectedChange]:
     ]
 
 
-def _identify(series: ReviewedSeries | None, change: NamedChange) -> dict[str, Any]:
-    """Return the parameters that name a change in a decision, with what the server has not recorded about it."""
+def _report_unrecorded(series: ReviewedSeries | None, change: NamedChange) -> ChangeOutcome | None:
+    """Return what git shows and the server has not recorded. Raise `Conflict` if neither has the change."""
     outcome = _find_unrecorded(series, change) if series else None
     if series and outcome:
-        return {"id": change.id, **_report_outcome(series, outcome)}
+        return series.repository.screener.mask(outcome)
     if not change.record:
         raise Conflict(f"{change.name} has no change; to see why, type: claudebench task why {change.name}")
-    return {"id": change.id}
+    return None
 
 
-async def _correct_stored_diff(series: ReviewedSeries, change: NamedChange) -> dict[str, Any]:
-    """Return the parameters that replace a false stored diff, because the next revision is compared with it."""
+async def _correct_stored_diff(series: ReviewedSeries, change: NamedChange) -> ChangeOutcome | None:
+    """Return the outcome that replaces a false stored diff, because the next revision is compared with it."""
     in_git = series.unmerged.get(change.id)
     record = change.record
     if not in_git or not record or not record.details or record.state is not ChangeState.LANDED:
-        return {}
+        return None
     if record.digest == await digest_from_git(series.repository, in_git):
-        return {}
+        return None
     outcome = await series.repository.describe_landing(in_git, record.details.check, record.details.author)
-    return _report_outcome(series, outcome)
-
-
-def _report_outcome(series: ReviewedSeries, outcome: ChangeOutcome) -> dict[str, Any]:
-    masked = series.repository.screener.mask(outcome)
-    return {"series": series.landing.name, "landed": msgspec.to_builtins(masked)}
+    return series.repository.screener.mask(outcome)
 
 
 def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutcome | None:
@@ -409,5 +406,5 @@ def _explain_absence(series: ReviewedSeries, change: NamedChange) -> str:
 
 def _find_dependents(client: Client, task_id: str) -> list[DependentTask]:
     tasks = [task for status in UNFINISHED for task in list_tasks(client, status)]
-    tasks.sort(key=lambda task: task["createdAt"])
-    return [DependentTask(task["id"], task["text"]) for task in tasks if task_id in task["dependsOn"]]
+    tasks.sort(key=lambda task: task.created_at)
+    return [DependentTask(task.id, task.text) for task in tasks if task_id in task.depends_on]

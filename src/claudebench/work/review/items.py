@@ -5,10 +5,11 @@ Any client can write the metadata and the result of a task. A value with an unex
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -20,7 +21,6 @@ from claudebench.client.records.change import (
     CheckResult,
     CodeChange,
     FileChange,
-    describe_progress,
 )
 from claudebench.client.records.issue import ISSUE_LABEL, IssueRecord
 from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
@@ -28,80 +28,31 @@ from claudebench.errors import count_noun
 from claudebench.work.forge.issues.records import find_issues
 from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import LANDED, TAKEN_OVER, TaskResult
+from claudebench.work.model import LANDED, TAKEN_OVER, TaskResult, read_metadata, read_result
 from claudebench.work.review.diff.parser import parse_diff
+from claudebench.work.review.status import (
+    UNFINISHED,
+    ChangeStatus,
+    NextCommand,
+    TaskDelivery,
+    TaskFacts,
+    TaskState,
+    derive_status,
+    describe_obstacle,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.client.generated.types import Task
     from claudebench.work.review.diff.model import PatchFile
 
-T = TypeVar("T")
-
-
-class GroupTitle(NamedTuple):
-    """The words after the number of tasks in a review group: `1 asks you`, `2 ask you`."""
-
-    singular: str
-    plural: str
-
-
-GROUPS = {
-    "landed": GroupTitle(f"landed on {LANDED}", f"landed on {LANDED}"),
-    "pull request": GroupTitle("in pull request", "in pull requests"),
-    "no task": GroupTitle("without a task", "without a task"),
-    "merged anyway": GroupTitle("merged anyway", "merged anyway"),
-    "probably merged": GroupTitle("probably merged", "probably merged"),
-    "set aside": GroupTitle("set aside", "set aside"),
-    "stopped": GroupTitle("stopped", "stopped"),
-    "question": GroupTitle("asks you", "ask you"),
-    "outsider": GroupTitle("by an outsider", "by outsiders"),
-    "taken over": GroupTitle("taken over", "taken over"),
-    "budget": GroupTitle("over budget", "over budget"),
-    "check failed": GroupTitle("still fails", "still fail"),
-    "failed": GroupTitle("failed", "failed"),
-    "no change": GroupTitle("changed nothing", "changed nothing"),
-    "blocked": GroupTitle("blocked", "blocked"),
-    "missing": GroupTitle("not on the branch", "not on the branch"),
-    "elsewhere": GroupTitle("in another clone", "in another clone"),
-    "unpushed": GroupTitle("merged, not pushed", "merged, not pushed"),
-    "kept": GroupTitle("kept worktree", "kept worktrees"),
-    "rejected": GroupTitle("rejected", "rejected"),
-    "sent back": GroupTitle("sent back", "sent back"),
-    "evicted": GroupTitle("evicted", "evicted"),
-    "open": GroupTitle("not finished", "not finished"),
-    "session": GroupTitle("from a session", "from sessions"),
-}
-"""The groups into which review sorts tasks, in display order."""
 NO_WORKER_REASONS = frozenset({"no_worker", "type", "agent", "session"})
 """The reasons of `task.why` for a task that only lacks a suitable worker."""
-REJECT = 'review reject {id} "REASON"'
-DROP = "review drop {id}"
-RETRY = "task retry {id}"
-TAKEOVER = "task takeover {id}"
-ANSWER = 'task answer {id} "ANSWER"'
-COMMANDS = {
-    "landed": [REJECT, DROP],
-    "pull request": [REJECT, DROP],
-    "no task": [DROP],
-    "merged anyway": [DROP, REJECT],
-    "probably merged": [DROP, REJECT, RETRY],
-    "set aside": [DROP, REJECT, RETRY],
-    "stopped": ["review allow {id}", ANSWER, "task cancel {id}"],
-    "question": [ANSWER],
-    "outsider": ["review allow {id}", "task cancel {id}"],
-    "taken over": [TAKEOVER, f"{TAKEOVER} --submit", f"{TAKEOVER} --hand-back"],
-    "budget": ["budget raise {id}"],
-    "check failed": [RETRY, TAKEOVER],
-    "failed": [RETRY, TAKEOVER],
-    "no change": [ANSWER, "task answer {id} --accept", "task cancel {id}"],
-    "missing": [RETRY],
-    "elsewhere": [REJECT, DROP],
-}
-"""The commands that the user can run next, by group."""
-UNFINISHED = ("in_progress", "pending")
-STATUSES = ("completed", "failed", *UNFINISHED)
+TASK_STATUSES: tuple[TaskState, ...] = ("completed", "failed", *UNFINISHED)
+"""The statuses of the tasks that review reads."""
+REVISION_STATUSES = (ChangeStatus.SENT_BACK, ChangeStatus.QUEUED, ChangeStatus.CHECKING, ChangeStatus.REPAIRING)
 RECENT = timedelta(days=1)  # how long a session's work and a kept worktree are listed, since no merge ends that
 MASKED = re.compile(r"(?<!\*)\*{3}(?!\*)")
 
@@ -111,9 +62,10 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
 
     Args:
         id: the task's id, or else the change's.
-        status: the task's status; '' without a task.
-        group: a key of `GROUPS`, or '' if there is nothing to review.
-        state: the change's state, if it has a record.
+        status: None for a call of a function, and for a cancelled task without a change.
+        task_status: '' without a task.
+        is_listed: whether review lists it.
+        awaits_revision: whether it was rejected, by the user or on its pull request, and its revision has not landed.
         revision: the latest revision that has landed. `commit` is its last commit.
         is_mergeable: whether a merge of everything would take the change.
         digest: a copy from the change's record, as are `rejected_revision`, `approved_by` and the `merge_` fields.
@@ -127,10 +79,11 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
     id: str = ""
     created_at: str = ""
     text: str = ""
-    status: str = ""
-    group: str = ""
+    status: ChangeStatus | None = None
+    task_status: str = ""
+    is_listed: bool = False
+    awaits_revision: bool = False
     change_id: str = ""
-    state: ChangeState | None = None
     revision: int = 0
     commit: str = ""
     is_mergeable: bool = False
@@ -157,14 +110,9 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         return is_pull_series(self.series)
 
     @property
-    def awaits_revision(self) -> bool:
-        """Whether it is listed as rejected, or as a pull request that CI, a review or a conflict has sent back."""
-        return self.group in {"rejected", "sent back"}
-
-    @property
     def awaits_merge(self) -> bool:
         """Whether the change is finished and waits for a merge, here or on the forge."""
-        return self.is_mergeable or self.group == "pull request"
+        return self.is_mergeable or self.status is ChangeStatus.PULL_REQUEST
 
     @property
     def links(self) -> list[ForgeLink]:
@@ -175,17 +123,22 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         return links
 
     @property
-    def order(self) -> tuple[int, int]:
-        """The sort key: the position of the group, then the task number."""
-        number = int(self.id.removeprefix("t-")) if self.status else 0
-        return list(GROUPS).index(self.group), number
+    def heading(self) -> ChangeStatus | None:
+        """The status under which review lists and counts it."""
+        if self.awaits_revision:  # it keeps its place while its revision is checked
+            return ChangeStatus.SENT_BACK
+        return self.status.heading if self.status else None
+
+    @property
+    def order(self) -> tuple[int, float]:
+        """The sort key: the position of the heading, then the task number. Changes without a task come last."""
+        number = int(self.id.removeprefix("t-")) if self.task_status else math.inf
+        return [*ChangeStatus, None].index(self.heading), number
 
     @property
     def label(self) -> str:
-        """The group's title, or else how the change has ended, such as `merged`; '' if it has neither."""
-        if self.group:
-            return GROUPS[self.group].singular.removesuffix(f" on {LANDED}")
-        return str(self.state) if self.state in {ChangeState.MERGED, ChangeState.DROPPED} else ""
+        """The words of its status, or ''."""
+        return self.status.words if self.status else ""
 
     @property
     def check_notes(self) -> list[str]:
@@ -223,25 +176,47 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         return count_noun(change.file_count, "file") + lines
 
     @property
-    def commands(self) -> list[str]:
-        """The commands that the user can run next for this task, without the leading `claudebench`."""
-        commands = COMMANDS.get(self.group, [])
-        if self.awaits_revision and self.status not in UNFINISHED:  # no agent will revise it
-            commands = [DROP, RETRY]
-        return [command.format(id=self.id) for command in commands if self.status or command == DROP]
+    def commands(self) -> list[NextCommand]:
+        """The commands that the user can run next."""
+        commands = self.status.traits.commands if self.status else ()
+        if self.awaits_revision and self.task_status not in UNFINISHED:  # no agent will revise it
+            commands = (NextCommand.DROP, NextCommand.RETRY)
+        return [command for command in commands if self.task_status or command is NextCommand.DROP]
 
     def parse_diff(self) -> list[PatchFile]:
         """Return the files of the change's diff."""
         return parse_diff(self.change.diff, is_cut=self.change.is_diff_cut) if self.change else []
 
 
-def read_item(task: dict[str, Any] | None, record: ChangeRecord | None = None) -> ReviewItem:
+class CloneFacts(NamedTuple):
+    """What only a clone knows about a change. The dashboard has no clone, and uses the defaults.
+
+    Args:
+        is_unpushed: whether the local target has it, and the remote's does not. None leaves that to the record.
+        is_elsewhere: whether it has landed in another clone.
+        has_worktree: whether the task's worktree still exists, or None if that is unknown.
+    """
+
+    is_unpushed: bool | None = None
+    is_elsewhere: bool = False
+    has_worktree: bool | None = None
+
+
+NO_CLONE = CloneFacts()
+
+
+def read_item(task: Task | None, record: ChangeRecord | None = None, clone: CloneFacts = NO_CLONE) -> ReviewItem:
     """Return the review item for a task from `task.get` or `task.list`, for a change's record, or for both."""
-    item = _read_task(task) if task else ReviewItem()
+    if record and clone.is_unpushed is not None:  # git has the answer, and the user may have undone a merge
+        record = msgspec.structs.replace(record, is_unpushed=clone.is_unpushed)
+    facts = _read_facts(task) if task else None
+    status = derive_status(facts, record, is_elsewhere=clone.is_elsewhere)
+    item = ReviewItem(status=status, is_listed=bool(status and status.traits.is_listed))
+    if task and facts:
+        _add_task(item, task, facts.delivery)
+        item.is_listed |= bool(status) and _has_left_work(task, facts.delivery, clone)
     if record:
-        _add_record(item, record)
-    if item.group == "failed" and item.change and item.change.check.has_failed:
-        item.group = "check failed"
+        _add_record(item, record, clone)
     return item
 
 
@@ -255,60 +230,86 @@ async def add_forge_records(server: AsyncCommands, items: Sequence[ReviewItem]) 
         item.pull_request = pull_requests.get(item.series, UNSET)
 
 
-def _read_task(task: dict[str, Any]) -> ReviewItem:
-    """Return a task's item, in the group that it has apart from its change."""
-    metadata = task["metadata"]
-    status = task["status"]
-    worktree = _convert(metadata.get("worktree"), dict[str, str]) or {}
-    result = _convert(task.get("result"), TaskResult) or TaskResult()
-    is_function_call = "type" in task
-    item = ReviewItem(
-        id=task["id"],
-        created_at=task["createdAt"],
-        text=task["text"],
-        status=status,
-        worktree=worktree.get("path", ""),
-        branch=worktree.get("branch", ""),
-        may_have_issue=ISSUE_LABEL in task.get("labels", ()) or bool(task.get("parentId") or task.get("question")),
+def _read_facts(task: Task) -> TaskFacts:
+    return TaskFacts(
+        status=task.status,
+        question=task.question.kind if task.question else None,
+        is_blocked=task.status in UNFINISHED and bool(task.blocked),
+        is_function_call=task.type is not None,
+        delivery=_read_delivery(task),
     )
-    has_landed = result.branch == LANDED or (result.branch or "").startswith(PULL_BRANCH_PREFIX)
-    is_recent = status == "completed" and datetime.now(UTC) - datetime.fromisoformat(task["completedAt"]) < RECENT
-    if status == "completed" and result.commit and has_landed:
-        item.commit = result.commit
-        item.change = _change_of(result)
-        item.group = "kept" if item.worktree and is_recent else ""
-    elif status == "completed" and (result.check or result.files) and not result.branch:
-        # An interactive session did the task in the user's checkout.
-        item.group = "session" if is_recent else ""
-        item.change = _change_of(result)
-    elif status == "completed" and item.worktree and not result.summary:
-        # The program completed its task itself, and so bypassed the merge queue.
-        item.group = "missing"
-        item.detail = "It was completed before its change had landed."
-    elif question := task.get("question"):
-        item.group = question["kind"]
-        item.detail = question["text"]
-    elif status == "failed" and not is_function_call:
-        item.group = "failed"
-        error = task.get("error") or ""
-        item.detail = str(error.get("message", error) if isinstance(error, dict) else error)
-    elif status in UNFINISHED and not is_function_call:
-        item.group = "blocked" if task.get("blocked") else "open"
-        if dependencies := task.get("openDependencies"):
-            item.detail = f"waits for {', '.join(dependencies)}"
-    return item
 
 
-def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
-    """Add a change's record to an item. A question or a failure of the task keeps its group."""
+def _read_delivery(task: Task) -> TaskDelivery:
+    if task.status != "completed":
+        return TaskDelivery.UNKNOWN
+    result = read_result(task)
+    branch = result.branch or ""
+    if result.commit and (branch == LANDED or branch.startswith(PULL_BRANCH_PREFIX)):
+        return TaskDelivery.MERGE_QUEUE
+    if (result.check or result.files) and not branch:
+        return TaskDelivery.CHECKOUT
+    if read_metadata(task).worktree and not result.summary:
+        return TaskDelivery.WORKTREE
+    return TaskDelivery.UNKNOWN
+
+
+def _has_left_work(task: Task, delivery: TaskDelivery, clone: CloneFacts) -> bool:
+    """Return whether a completed task has left something to look at: a worktree, or edits in the user's checkout."""
+    if task.status != "completed" or not task.completed_at:
+        return False
+    if clone.has_worktree:
+        return True
+    if datetime.now(UTC) - datetime.fromisoformat(task.completed_at) >= RECENT:
+        return False
+    if delivery is TaskDelivery.MERGE_QUEUE and clone.has_worktree is None:
+        return bool(read_metadata(task).worktree)
+    return delivery is TaskDelivery.CHECKOUT
+
+
+def _add_task(item: ReviewItem, task: Task, delivery: TaskDelivery) -> None:
+    item.id = task.id
+    item.created_at = task.created_at
+    item.text = task.text
+    item.task_status = task.status
+    item.detail = _describe_task(task, item.status)
+    item.may_have_issue = ISSUE_LABEL in (task.labels or ()) or bool(task.parent_id or task.question)
+    if worktree := read_metadata(task).worktree:
+        item.worktree = worktree.path
+        item.branch = worktree.branch
+    if delivery is TaskDelivery.MERGE_QUEUE:
+        result = read_result(task)
+        item.commit = result.commit or ""
+        item.change = _change_of(result)
+    elif delivery is TaskDelivery.CHECKOUT:
+        item.change = _change_of(read_result(task))
+        item.notes.append("a session did it in your checkout")
+
+
+def _describe_task(task: Task, status: ChangeStatus | None) -> str:
+    """Return a task's question, error or obstacle."""
+    if task.question:
+        return task.question.text
+    if status is ChangeStatus.FAILED:
+        error = task.error or ""
+        return str(error.get("message", error) if isinstance(error, dict) else error)
+    if status is ChangeStatus.NOT_LANDED:
+        return "It was completed before its change had landed."
+    if status and task.status in UNFINISHED and task.open_dependencies:
+        return f"waits for {', '.join(task.open_dependencies)}"
+    return ""
+
+
+def _add_record(item: ReviewItem, record: ChangeRecord, clone: CloneFacts) -> None:
     item.id = item.id or record.id
     item.text = item.text or record.title
     item.change_id = record.id
-    item.state = record.state
     item.revision = record.landed_revision
     item.commit = record.commits[-1] if record.commits else item.commit
     item.series = record.series
-    item.is_mergeable = _is_accepted(record) and not record.is_unpushed and not item.is_for_pull_request
+    is_for_this_target = not (item.is_for_pull_request or record.is_unpushed or clone.is_elsewhere)
+    item.is_mergeable = record.is_accepted and is_for_this_target
+    item.awaits_revision = record.awaits_revision and item.status in REVISION_STATUSES
     item.digest = record.digest
     item.rejected_revision = record.rejected_revision
     if item.is_mergeable:
@@ -317,42 +318,17 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
         item.merge_problem = record.merge_problem
     item.change = record.details or item.change
     item.saved_branch = "" if item.is_for_pull_request else record.saved_branch
-    group = _group_change(item, record)
-    if group and item.group in {"", "open", "kept", "missing"}:
-        item.group = group
-        item.detail = item.detail if item.status in UNFINISHED else ""
-    if record.findings and item.group == "question":
-        item.group = "stopped"
-    item.notes = [
+    item.notes += [
         *_describe_record(item, record),
+        *_describe_place(item, record),
         *_describe_findings(item, record),
         *_describe_next_step(item, record),
     ]
 
 
-def _is_accepted(record: ChangeRecord) -> bool:
-    return record.is_in_series and record.accepts(record.landed_revision)
-
-
-def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
-    """Return the group for a change, or ''. States such as `queued` play no part, as they outlast a killed worker."""
-    if item.is_mergeable:
-        return "landed" if item.status else "no task"
-    if _is_accepted(record):
-        return "pull request" if item.is_for_pull_request else "unpushed"
-    if record.state is ChangeState.DROPPED:
-        return "merged anyway" if record.merged_revision else ""
-    is_unfinished = item.status in UNFINISHED
-    if record.awaits_revision and (is_unfinished or record.is_in_series):
-        return "sent back" if item.is_for_pull_request else "rejected"
-    if is_unfinished:  # the user may have retried a change that was set aside
-        return "evicted" if record.state is ChangeState.EVICTED else ""
-    return {ChangeState.PROBABLY_MERGED: "probably merged", ChangeState.SET_ASIDE: "set aside"}.get(record.state, "")
-
-
 def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
-    """Yield the notes on a change: why it is in its state, and where it is."""
-    if not item.status:
+    """Yield the notes on why a change has its status."""
+    if not item.task_status:
         yield "it belongs to no task"
     is_sent_back = record.state is ChangeState.REJECTED and record.reason != TAKEN_OVER
     if is_sent_back and item.is_for_pull_request:  # by CI, a reviewer or the user
@@ -364,13 +340,19 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield f"it {record.reason}"
     if item.awaits_revision:
         progress = {"in_progress": "it is being revised", "pending": "it waits for an agent to revise it"}
-        yield progress.get(item.status, "its task has ended, so no agent revises it")
-    if item.group == "merged anyway":
+        yield progress.get(item.task_status, "its task has ended, so no agent revises it")
+
+
+def _describe_place(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
+    """Yield the notes on where a change's commits are."""
+    if item.status is ChangeStatus.MERGED_ANYWAY:
         yield "you dropped it, but the target branch has it; another drop closes this report"
     elif record.awaits_revision and record.merged_revision >= record.landed_revision > 0:
         yield "the target branch has the rejected revision"
-    if item.is_mergeable and item.group not in {"landed", "no task"}:
+    if item.is_mergeable and item.heading is not ChangeStatus.LANDED:
         yield "its change has landed, and can be merged"
+    if item.status is ChangeStatus.ELSEWHERE:
+        yield "this clone does not have its commits; merge it where it landed"
     if item.saved_branch:
         yield f"it is saved on {item.saved_branch}"
 
@@ -386,22 +368,15 @@ def _describe_findings(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
 
 def _describe_next_step(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the notes on what the merge queue is doing with a change, or on what the user has to decide."""
-    progress = describe_progress(record.state, record.reason)
-    if progress and item.status == "in_progress":
-        yield f"it {progress}"
-    if item.group == "probably merged":
+    obstacle = describe_obstacle(record)
+    if obstacle and item.task_status == "in_progress":
+        yield f"it {obstacle}"
+    if item.status is ChangeStatus.PROBABLY_MERGED:
         yield f"if you merged it, `claudebench review drop {item.id}` closes it, and your branch keeps it"
-        if item.status:
+        if item.task_status:
             yield "if not, a retry replays it, and a rejection sends it back to its agent"
-    elif item.status and item.group == "set aside":
+    elif item.task_status and item.status is ChangeStatus.SET_ASIDE:
         yield "a drop closes it, a rejection sends it back to its agent, and a retry replays it"
-
-
-def _convert(value: object, type_: type[T]) -> T | None:
-    try:
-        return msgspec.convert(value, type_)
-    except (msgspec.ValidationError, UnicodeError):
-        return None
 
 
 def _change_of(result: TaskResult) -> CodeChange:
@@ -411,11 +386,7 @@ def _change_of(result: TaskResult) -> CodeChange:
     return CodeChange(files=files, file_count=len(files), check=check, summary=result.summary or "")
 
 
-def count_groups(items: Iterable[ReviewItem]) -> dict[str, str]:
-    """Return a title such as `1 asks you` for each group that has tasks, in the order of `GROUPS`."""
-    counts = Counter(item.group for item in items)
-    titles = {}
-    for group, title in GROUPS.items():
-        if count := counts[group]:
-            titles[group] = f"{count} {title.singular if count == 1 else title.plural}"
-    return titles
+def count_by_heading(items: Iterable[ReviewItem]) -> dict[ChangeStatus, str]:
+    """Return a title such as `1 asks you` for each heading that has items, in the order of `ChangeStatus`."""
+    counts = Counter(item.heading for item in items)
+    return {status: status.describe_count(counts[status]) for status in ChangeStatus if counts[status]}

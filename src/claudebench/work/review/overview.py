@@ -23,10 +23,10 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import LOCAL_LANDED_REF
 from claudebench.work.merge_queue.target import digest_changes
 from claudebench.work.merge_queue.view import SeriesChange
-from claudebench.work.model import DIFF_BYTES_MAX
+from claudebench.work.model import DIFF_BYTES_MAX, read_metadata
 from claudebench.work.programs.budgets import TASKS_MAX
 from claudebench.work.review.diff.interdiff import interdiff
-from claudebench.work.review.items import STATUSES, ReviewItem, add_forge_records, read_item
+from claudebench.work.review.items import TASK_STATUSES, CloneFacts, ReviewItem, add_forge_records, read_item
 from claudebench.work.review.repository import (
     NamedChange,
     find_change,
@@ -34,6 +34,7 @@ from claudebench.work.review.repository import (
     list_open_records,
     list_tasks,
 )
+from claudebench.work.review.status import ChangeStatus
 
 if TYPE_CHECKING:
     from claudebench.client.client import Client
@@ -74,7 +75,7 @@ async def read_all(client: Client, series: ReviewedSeries | None, *, with_diffs:
     items = []
     for change in _list_changes(client, series):
         item = _read_local_item(series, change)
-        if not item.group:
+        if not item.is_listed:
             continue
         needs_diff = with_diffs and item.awaits_merge
         if series and change.id in series.unmerged:
@@ -95,7 +96,7 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
     item = _read_local_item(series, change)
     if item.is_for_pull_request:  # its commits are not on the landing branch
         overview = await _build_overview(client, series, [item])
-        if series and item.pull_request and item.group == "stopped":
+        if series and item.pull_request and item.status is ChangeStatus.STOPPED:
             await _load_stopped_work(series.repository, item, item.pull_request.target)
         return overview
     in_git = await _find_commits(series, change.record) if series and change.record else None
@@ -109,7 +110,7 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
 def list_items(client: Client, series: ReviewedSeries) -> list[ReviewItem]:
     """Return all that is under review, without reading any commits."""
     items = [_read_local_item(series, change) for change in _list_changes(client, series)]
-    return sorted((item for item in items if item.group), key=lambda item: item.order)
+    return sorted((item for item in items if item.is_listed), key=lambda item: item.order)
 
 
 def compare_with_rejected(client: Client, item: ReviewItem) -> RevisionDiff | None:
@@ -117,10 +118,9 @@ def compare_with_rejected(client: Client, item: ReviewItem) -> RevisionDiff | No
     if not 0 < item.rejected_revision < item.revision:
         return None
     try:
-        reply = client.call("change.get", id=item.change_id, diff=True, revision=item.rejected_revision)
+        record = client.change.get(item.change_id, diff=True, revision=item.rejected_revision)
     except NotFound:
         return None
-    record = msgspec.convert(reply, ChangeRecord)
     if record.merged_revision >= item.rejected_revision:  # the whole diff is only the correction
         return None
     rejected = read_item(None, record)
@@ -145,9 +145,9 @@ def _list_changes(client: Client, series: ReviewedSeries | None) -> list[NamedCh
     if series:
         records = series.correct(records)
     changes = {}
-    for status in STATUSES:
+    for status in TASK_STATUSES:
         for task in list_tasks(client, status):
-            change_id = change_id_of(task["id"], task["createdAt"])
+            change_id = change_id_of(task.id, task.created_at)
             changes[change_id] = NamedChange(change_id, task, records.get(change_id))
     for record in records.values():
         if record.id not in changes and record.landed_revision:
@@ -157,25 +157,19 @@ def _list_changes(client: Client, series: ReviewedSeries | None) -> list[NamedCh
 
 
 def _read_local_item(series: ReviewedSeries | None, change: NamedChange) -> ReviewItem:
-    """Return a change's item, corrected by what only this machine knows."""
-    record = change.record
-    if series and record and change.id in series.changes:  # git has the answer, and the user may have undone a merge
-        record = msgspec.structs.replace(record, is_unpushed=False)
-    item = read_item(change.task, record)
-    if item.status == "completed" and item.worktree and item.group in {"", "kept"}:
-        item.group = "kept" if os.path.isdir(item.worktree) else ""  # noqa: PTH112 - `Path` raises for a long name
+    """Return a change's item, with what only this machine knows."""
+    worktree = read_metadata(change.task).worktree if change.task else None
+    has_worktree = os.path.isdir(worktree.path) if worktree else False  # noqa: PTH112 - `Path` raises for a long name
     if not series or not change.record:
-        return item
-    if series.is_unpushed(change.id):
-        if item.is_mergeable:
-            item.group = "unpushed"
-            item.is_mergeable = False
-        else:
-            item.notes.append(f"your {series.repository.project.target} has it anyway, but that is not pushed")
-    elif item.is_mergeable and _is_elsewhere(series, change.record):
-        item.group = "elsewhere"
-        item.is_mergeable = False
-        item.notes.append("this clone does not have its commits; merge it where it landed")
+        return read_item(change.task, change.record, CloneFacts(has_worktree=has_worktree))
+    clone = CloneFacts(
+        is_unpushed=series.is_unpushed(change.id) if change.id in series.changes else None,
+        is_elsewhere=_is_elsewhere(series, change.record),
+        has_worktree=has_worktree,
+    )
+    item = read_item(change.task, change.record, clone)
+    if clone.is_unpushed and item.status is not ChangeStatus.UNPUSHED:
+        item.notes.append(f"your {series.repository.project.target} has it anyway, but that is not pushed")
     return item
 
 
@@ -197,7 +191,7 @@ async def _load_commits(repository: Repository, item: ReviewItem, change: Series
     _replace_content(item, await repository.describe(change, diff_bytes_max))
     item.commit = change.commits[-1].id
     item.revision = change.revision
-    if not item.status:
+    if not item.task_status:
         author = change.commits[0].author
         signature = to_utf8(f"{author['GIT_AUTHOR_NAME']} <{author['GIT_AUTHOR_EMAIL']}>")
         item.notes.append(f"commit {item.commit[:8]} by {signature}")
@@ -233,7 +227,7 @@ def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
 
 
 async def _build_overview(client: Client, series: ReviewedSeries | None, items: list[ReviewItem]) -> ReviewOverview:
-    pauses = [pause["reason"] for pause in client.call("problem.list")["pauses"]]
+    pauses = [pause.reason for pause in client.problem.list().pauses]
     overview = ReviewOverview(pauses=pauses, tasks=items)
     server = as_async(client)
     await add_forge_records(server, items)
@@ -243,7 +237,7 @@ async def _build_overview(client: Client, series: ReviewedSeries | None, items: 
     if series and series.view.tips.landed:
         check = await series.landing.checks.find_pass(series.view.tips.landed)
         overview.check = "passed" if check and check.state == "passed" else "unchecked"
-    if task_ids := [item.id for item in items if item.status]:
+    if task_ids := [item.id for item in items if item.task_status]:
         usage = client.call("usage.list", by=["task"], tasks=task_ids[:TASKS_MAX])
         rows = {row["group"]["task"]: row for row in usage["rows"]}
         overview.usage = usage["total"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -27,9 +27,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.client.client import Client
+    from claudebench.client.generated.types import Task
     from claudebench.work.merge_queue.landing import LandingSeries
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
     from claudebench.work.progress import Emit
+    from claudebench.work.review.status import TaskState
 
 PAGES_MAX = 20  # of a list; a page has at most 1 MiB
 
@@ -89,13 +91,13 @@ class NamedChange(NamedTuple):
     """What an id on the command line stands for. It has a task, a record, or both."""
 
     id: str
-    task: dict[str, Any] | None
+    task: Task | None
     record: ChangeRecord | None
 
     @property
     def name(self) -> str:
         """The task's id, or the change's id if it has no task."""
-        return str(self.task["id"]) if self.task else self.id
+        return self.task.id if self.task else self.id
 
 
 async def open_saved_repository(directory: Path, client: Client, emit: Emit) -> Repository:
@@ -136,13 +138,13 @@ def find_change(client: Client, series: ReviewedSeries | None, name: str) -> Nam
         task = find_task(client, name)
         if not task:
             raise NotFound(f"there is no task {name}; to list the changes, type: claudebench review")
-        change_id = change_id_of(task["id"], task["createdAt"])
+        change_id = change_id_of(task.id, task.created_at)
     else:
         task = None
         change_id = _expand_id(client, series, name)
     records = {}
     with suppress(NotFound):
-        records[change_id] = msgspec.convert(client.call("change.get", id=change_id, diff=True), ChangeRecord)
+        records[change_id] = client.change.get(change_id, diff=True)
     if series:
         records = series.correct(records)
     record = records.get(change_id)
@@ -153,33 +155,36 @@ def find_change(client: Client, series: ReviewedSeries | None, name: str) -> Nam
     return NamedChange(change_id, task, record)
 
 
-def find_task(client: Client, task_id: str) -> dict[str, Any] | None:
+def find_task(client: Client, task_id: str) -> Task | None:
     """Return a task, or None if it was deleted."""
     try:
-        return dict(client.call("task.get", id=task_id))
+        return client.task.get(task_id)
     except NotFound:
         return None
 
 
-def list_tasks(client: Client, status: str) -> Iterator[dict[str, Any]]:
+def list_tasks(client: Client, status: TaskState) -> Iterator[Task]:
     """Yield the tasks with a status, the latest first."""
-    for page in _read_pages(client, "task.list", status=status, orderBy="updatedAt", limit=500):
-        yield from page["tasks"]
+    cursor = None
+    for _ in range(PAGES_MAX):
+        page = client.task.list(status=status, order_by="updatedAt", limit=500, cursor=cursor)
+        yield from page.tasks
+        cursor = page.next_cursor
+        if not cursor:
+            break
 
 
 def list_open_records(client: Client) -> dict[str, ChangeRecord]:
     """Return the open changes of all series with their details, by id."""
-    pages = _read_pages(client, "change.list", details=True)
-    return {change["id"]: msgspec.convert(change, ChangeRecord) for page in pages for change in page["changes"]}
-
-
-def _read_pages(client: Client, method: str, **params: Any) -> Iterator[dict[str, Any]]:
+    records: dict[str, ChangeRecord] = {}
+    cursor = None
     for _ in range(PAGES_MAX):
-        page = client.call(method, **params)
-        yield page
-        if not page.get("nextCursor"):
-            return
-        params["cursor"] = page["nextCursor"]
+        page = client.change.list(details=True, cursor=cursor)
+        records |= {record.id: record for record in page.changes}
+        cursor = page.next_cursor
+        if not cursor:
+            break
+    return records
 
 
 def _expand_id(client: Client, series: ReviewedSeries | None, prefix: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -92,7 +92,15 @@ class RunEndReporter:
         summary, unserved = await self._read_problems(pull_requests)
         if notifies and worked_s is not None:
             idle_ms = round((monotonic() - worked_s) * 1000)
-            await self._client.call("change.end_run", summary=summary, idleMs=idle_ms, timeout_s=REPLY_WITHIN_S)
+            await self._client.change.end_run(
+                waiting=summary.waiting,
+                asking=summary.asking,
+                failed=summary.failed,
+                pull_requests=summary.pull_requests,
+                unopened=summary.unopened,
+                idle_ms=idle_ms,
+                timeout_s=REPLY_WITHIN_S,
+            )
         headline = "agents are idle, and polling continues" if self._keeps_polling else "the run has ended"
         self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{headline}: {summary.describe()}"))
         if pull_requests and not self._keeps_polling:
@@ -115,17 +123,20 @@ class RunEndReporter:
     async def _read_problems(
         self, pull_requests: list[PullRequestRecord]
     ) -> tuple[RunSummary, list[MissingAgentQueue]]:
-        problems = await self._client.call("problem.list", limit=TASKS_MAX, timeout_s=REPLY_WITHIN_S)
-
-        def select_own(field: str) -> list[dict[str, Any]]:
-            return [problem for problem in problems[field] if self._member in {None, problem.get("member", "")}]
-
+        problems = await self._client.problem.list(limit=TASKS_MAX, timeout_s=REPLY_WITHIN_S)
+        groups = [group for group in problems.change_groups if self._is_own(group.member)]
+        asking = [task for task in problems.asking if self._is_own(task.member)]
+        failed = [task for task in problems.tasks if self._is_own(task.member)]
+        unserved = [tasks for tasks in problems.unserved if self._is_own(tasks.member)]
         run_ms = (monotonic() - self._began_s) * 1000
         summary = RunSummary(
-            waiting=count_waiting(msgspec.convert(select_own("changeGroups"), list[ChangeGroup])),
-            asking=sum(task["question"]["kind"] != TAKEN_OVER for task in select_own("asking")),
-            failed=sum(task["ageMs"] <= run_ms for task in select_own("tasks")),
+            waiting=count_waiting(msgspec.convert(groups, list[ChangeGroup], from_attributes=True)),
+            asking=sum(task.question.kind != TAKEN_OVER for task in asking),
+            failed=sum(task.age_ms <= run_ms for task in failed),
             pull_requests=sum(bool(record.number) for record in pull_requests),
             unopened=sum(not record.number for record in pull_requests),
         )
-        return summary, msgspec.convert(select_own("unserved"), list[MissingAgentQueue])
+        return summary, msgspec.convert(unserved, list[MissingAgentQueue], from_attributes=True)
+
+    def _is_own(self, member: str | None) -> bool:
+        return self._member in {None, member or ""}

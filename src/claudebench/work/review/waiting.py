@@ -1,34 +1,21 @@
-"""The open changes counted by stage, as `problem.list` returns them, and the sentences about what waits for review."""
+"""The open changes counted by status, as `problem.list` returns them, and the sentences about what waits for review."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from msgspec import Meta
 
 from claudebench.base.agent_choice import split_agent
 from claudebench.errors import count_noun, join_names
+from claudebench.work.review.status import ChangeStatus
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 REVIEW_COMMAND = "claudebench review --web"
 
-ChangeStage = Literal[
-    "working", "queued", "checking", "in_repair", "pull_request",
-    "landed", "approved", "merge_requested", "merge_failed", "probably_merged", "set_aside", "merged_anyway",
-]  # fmt: skip
-WAITING_STAGES: dict[ChangeStage, str] = {
-    "merge_failed": "could not be merged",
-    "landed": "to read",
-    "approved": "approved",
-    "merge_requested": "waiting to be merged",
-    "probably_merged": "probably merged",
-    "set_aside": "set aside",
-    "merged_anyway": "dropped, but merged anyway",
-}
-"""The stages in which a change waits for the user, with the words that follow their count."""
 RunCount = Annotated[int, Meta(ge=0, le=1_000_000_000)]
 
 
@@ -40,11 +27,11 @@ class ChangeTitle(msgspec.Struct, frozen=True):
 
 
 class ChangeGroup(msgspec.Struct, frozen=True):
-    """One user's open changes in one stage. `member` is '' for the server's owner, and `oldest` has up to four."""
+    """One user's open changes with one status. `member` is '' for the server's owner, and `oldest` has up to four."""
 
     workspace: str
     member: str
-    stage: ChangeStage
+    status: ChangeStatus
     count: int
     oldest: list[ChangeTitle]
 
@@ -96,13 +83,13 @@ class RunSummary(msgspec.Struct, rename="camel", frozen=True, forbid_unknown_fie
 
 def count_waiting(groups: Iterable[ChangeGroup]) -> int:
     """Return the number of changes that wait for a user."""
-    return sum(group.count for group in groups if group.stage in WAITING_STAGES)
+    return sum(group.count for group in groups if group.status.traits.waits_for_review)
 
 
 def waiting_by_workspace(groups: Iterable[ChangeGroup], member: str) -> dict[str, list[ChangeGroup]]:
-    """Return the groups that wait for one user, in the order of `WAITING_STAGES`."""
-    waiting = [group for group in groups if group.member == member and group.stage in WAITING_STAGES]
-    waiting.sort(key=lambda group: (group.workspace, list(WAITING_STAGES).index(group.stage)))
+    """Return the groups that wait for one user, in the order of `ChangeStatus`."""
+    waiting = [group for group in groups if group.member == member and group.status.traits.waits_for_review]
+    waiting.sort(key=lambda group: (group.workspace, list(ChangeStatus).index(group.status)))
     by_workspace: dict[str, list[ChangeGroup]] = {}
     for group in waiting:
         by_workspace.setdefault(group.workspace, []).append(group)

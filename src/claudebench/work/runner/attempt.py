@@ -125,6 +125,7 @@ class CodingAttempt:
         repairs: int | None = None,
         depends_on: Sequence[str] | None = None,
         reason: str | None = None,
+        is_repair: bool | None = None,
         details: CodeChange | None = None,
         findings: Sequence[ScreeningFinding] | None = None,
     ) -> None:
@@ -141,6 +142,7 @@ class CodingAttempt:
             repairs=repairs,
             depends_on=depends_on,
             reason=mask(reason),
+            is_repair=is_repair,
             details=mask(details),
             findings=mask(findings),
         )

@@ -198,10 +198,8 @@ class TaskRounds:
                     f"({self._state.feedback.get('kind')}). Answer to let the agent continue, or cancel the task."
                 )
             conflicts = self._state.feedback.get("files")
-            reason = f"has a conflict in {list_names(conflicts)}, which its agent is repairing" if conflicts else ""
-            if is_repair and not conflicts:
-                reason = "is being repaired by its agent"
-            await attempt.update_change(ChangeState.WORKING, reason=fit(reason, REASON_BYTES_MAX))
+            reason = fit(f"has a conflict in {list_names(conflicts)}", REASON_BYTES_MAX) if conflicts else ""
+            await attempt.update_change(ChangeState.WORKING, reason=reason, is_repair=is_repair or bool(conflicts))
             await run_agent(attempt, self._worktree)
         self._worktree.clear_stale_manifests()
         self._state.finish_work(attempt.request, attempt.change.rejections)

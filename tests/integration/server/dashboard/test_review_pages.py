@@ -7,6 +7,7 @@ from html import unescape
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
+import msgspec
 import pytest
 import pytest_asyncio
 from tests.support.pages import read_page
@@ -23,6 +24,7 @@ from tests.support.sample_changes import (
     sample_change,
 )
 
+from claudebench.client.generated.types import Task
 from claudebench.server.dashboard.pages.review.diff_view import LINES_MAX
 from claudebench.work.review.items import read_item
 
@@ -80,7 +82,7 @@ async def test_the_page_groups_the_tasks_and_opens_the_first_change(reviewer: Re
 
     assert CARD.findall(html) == [f"t-{n}" for n in range(1, 8)]
     parts = (
-        "2 to read", "1 warning", "1 asks you", "1 still fails", "1 changed nothing", "1 blocked", "not signed in",
+        "2 landed", "1 warning", "1 asks you", "1 failed", "1 changed nothing", "1 blocked", "not signed in",
         "fails on main", "Tests are removed", "Added is_slug", "48 passed",
     )  # fmt: skip
     assert sorted(parts, key=text.index) == list(parts)
@@ -114,7 +116,7 @@ async def test_a_change_that_has_left_the_series_needs_the_user(reviewer: Review
     await record_outcome(reviewer.client, "a" * 12, "set_aside", title="By hand")
 
     text = await reviewer.change("t-2")
-    for part in ("1 probably merged", "2 set aside", "1 evicted", "Retry t-2", "It has a conflict in a", "By hand"):
+    for part in ("1 probably merged", "2 set aside", "1 sent back", "Retry t-2", "It has a conflict in a", "By hand"):
         assert part in text
     assert await reviewer.count_needs() == 3
 
@@ -176,19 +178,15 @@ async def test_a_diff_with_too_many_lines_is_cut_and_names_the_missing_files(rev
         assert part in html
 
 
-async def test_the_work_of_a_session_is_shown_for_a_day() -> None:
+async def test_the_work_of_a_session_is_shown_for_a_day(reviewer: Reviewer) -> None:
     """No merge ends its review, so it leaves by age."""
-    task = {
-        "id": "t-1",
-        "text": "x",
-        "status": "completed",
-        "createdAt": "",
-        "metadata": {},
-        "result": {"files": ["a"]},
-    }
-    groups = [read_item(task | {"completedAt": f"{year}-01-01T00:00:00Z"}).group for year in (2020, 2999)]
+    held = await begin_task(reviewer.client, "Edit a")
+    await reviewer.client.call("task.complete", **held, result={"files": ["a"]})
+    task = msgspec.convert(await reviewer.client.call("task.get", id="t-1"), Task)
+    assert read_item(task).is_listed
 
-    assert groups == ["", "session"]
+    task.completed_at = "2020-01-01T00:00:00Z"
+    assert not read_item(task).is_listed
 
 
 async def test_the_commit_message_is_verbatim(reviewer: Reviewer) -> None:

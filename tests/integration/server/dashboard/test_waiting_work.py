@@ -52,20 +52,20 @@ async def test_waiting_changes_are_one_entry_and_a_badge(server: Server, tmp_pat
     status = await run_command(tmp_path, "status", "--data-dir", str(server.data_dir))
 
     assert now.count('<li class="ask"') == 1
-    for text in ("5 changes wait for review.", "3 to read", "1 probably merged", "1 set aside"):
+    for text in ("5 changes wait for review.", "3 landed", "1 probably merged", "1 set aside"):
         assert text in now
     assert 'id="review-count">5<' in other_page
     assert "5 changes wait for review in shop; type there: claudebench review --web" in status.out
 
 
 async def test_now_shows_the_merge_queue(server: Server) -> None:
-    """A change is in the column of its stage, and in none after its task has failed."""
+    """A change is in the column of its status, and in none after its task has failed."""
     steps = (
         ("working", "", "Working"),
-        ("queued", "", "Queued"),
+        ("queued", "", "Waits for its check"),
         ("checking", "", "Checking"),
-        ("check_failed", "it fails", "In repair"),
-        ("working", "is being repaired by its agent", "In repair"),
+        ("check_failed", "it fails", "Repairing"),
+        ("working", "is being repaired by its agent", "Repairing"),
     )
     async with server.client(workspace="queue") as client, server.client() as browser:
         held = await begin_task(client, "Sort orders")

@@ -16,6 +16,7 @@ from claudebench.client.records.change import CheckResult, CodeChange, LineComme
 from claudebench.work.review.diff.parser import parse_diff
 from claudebench.work.review.items import ReviewItem
 from claudebench.work.review.overview import ReviewOverview
+from claudebench.work.review.status import ChangeStatus
 from claudebench.work.worktrees.hooks.discovery import CommitHook
 
 if TYPE_CHECKING:
@@ -134,11 +135,15 @@ def test_a_trimmed_draft(tmp_path: Path) -> None:
 
 def test_the_summary_has_the_decisions(capsys: pytest.CaptureFixture[str]) -> None:
     """It shows approvals, waiting merges and failed ones, and both ways to review."""
-    waiting = ReviewItem(id="t-1", group="landed", is_mergeable=True, approved_by="ada", merge_requested_by="ada")
-    failed = ReviewItem(id="t-2", group="landed", is_mergeable=True, merge_problem="It fails.\n  | 1 error")
+    waiting = ReviewItem(
+        id="t-1", status=ChangeStatus.MERGE_REQUESTED, is_mergeable=True, approved_by="ada", merge_requested_by="ada"
+    )
+    failed = ReviewItem(
+        id="t-2", status=ChangeStatus.MERGE_FAILED, is_mergeable=True, merge_problem="It fails.\n  | 1 error"
+    )
     display.print_summary(ReviewOverview(tasks=[waiting, failed]), "")
     summary = capsys.readouterr().out
-    for text in ("t-1    approved", "merge is requested", "It fails.", "1 error", "review --web\n", "review -i\n"):
+    for text in ("1 approved", "t-1    merge requested", "It fails.", "1 error", "review --web\n", "review -i\n"):
         assert text in summary
 
 

@@ -9,6 +9,7 @@ from claudebench.server.dashboard.agent_rows import AgentRow
 from claudebench.server.dashboard.attention import Attention
 from claudebench.server.dashboard.pages.now import describe_work, summarise
 from claudebench.work.domains.backlog.problems import AskingTask, FailedTask, Problems
+from claudebench.work.review.status import ChangeStatus
 
 
 def agent(
@@ -45,7 +46,7 @@ def test_a_used_up_budget_is_no_question() -> None:
     """A task that waits at its budget is not counted among those that ask."""
     found = attention()
     question = TaskQuestion(text="Used up", by="worker-1", at="", kind="budget")
-    found.problems.asking = [AskingTask("shop", "t-1", 1, "Deploy", question)]
+    found.problems.asking = [AskingTask("shop", "t-1", 1, "Deploy", question, ChangeStatus.OVER_BUDGET)]
 
     assert summarise(found) == "A budget is used up"
 

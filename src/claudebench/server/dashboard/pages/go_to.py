@@ -76,7 +76,7 @@ async def _find_tasks(page: PageRequest, text: str) -> list[Match]:
     rows = [TaskRow(name, task) for name, reply in replies.items() for task in reply.tasks]
     matching = [row for row in rows if _contains(row.task.text, text)]
     matching.sort(key=lambda row: row.task.updated_at, reverse=True)
-    return [_task_match(page, name, task) for name, task in matching[:MATCHES_MAX]]
+    return [_task_match(page, row.workspace, row.task) for row in matching[:MATCHES_MAX]]
 
 
 async def _find_task(page: PageRequest, workspace: str, task_id: str) -> Match | None:

@@ -12,14 +12,13 @@ from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.domains.activity.model import TIMELINE_MS
 from claudebench.agents.domains.usage.model import UsageRow
 from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
-from claudebench.client.records.issue import OUTSIDER
 from claudebench.errors import count_noun, join_names
 from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
-from claudebench.work.model import TAKEN_OVER
-from claudebench.work.review.waiting import WAITING_STAGES, ChangeGroup, ChangeTitle, count_waiting, describe_waiting
+from claudebench.work.review.status import QUEUE_COLUMNS, ChangeStatus
+from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, count_waiting, describe_waiting
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -30,22 +29,13 @@ if TYPE_CHECKING:
 
 HOUR_MS = 3_600_000
 USAGE_DAYS = 14
-QUEUE_COLUMNS = {
-    "Working": {"working"},
-    "Queued": {"queued"},
-    "Checking": {"checking"},
-    "In repair": {"in_repair"},
-    "Landed": {"landed", "approved", "merge_requested", "merge_failed"},
-    "Pull requests": {"pull_request"},
-}
-"""The stages that each column of the merge queue shows."""
 CHANGES_SHOWN = 4  # in a column
 
 
 class QueueColumn(NamedTuple):
     """A column of the merge queue. `changes` are the first of `total`, each with its workspace."""
 
-    title: str
+    status: ChangeStatus
     total: int
     changes: list[tuple[str, ChangeTitle]]
 
@@ -97,7 +87,6 @@ async def read_now(page: PageRequest) -> PageContent:
         "total": total,
         "queue_columns": queue_columns,
         "describe_waiting": describe_waiting,
-        "waiting_stages": WAITING_STAGES,
         "summarise": summarise,
         "describe_work": describe_work,
         "running_agents": running_agents,
@@ -108,14 +97,21 @@ async def read_now(page: PageRequest) -> PageContent:
 
 def queue_columns(all_groups: Sequence[ChangeGroup]) -> list[QueueColumn]:
     """Return the columns of the merge queue, or none if it is empty."""
-    columns = []
-    for title, stages in QUEUE_COLUMNS.items():
-        groups = [group for group in all_groups if group.stage in stages]
+    columns = {}
+    for status in QUEUE_COLUMNS:
+        groups = [group for group in all_groups if _choose_column(group.status) is status]
         changes = [(group.workspace, change) for group in groups for change in group.oldest]
-        columns.append(QueueColumn(title, sum(group.count for group in groups), changes[:CHANGES_SHOWN]))
-    *shown, landed, in_pull_requests = columns
-    shown += [column for column in (landed, in_pull_requests) if column.total] or [landed]
-    return shown if any(column.total for column in shown) else []
+        columns[status] = QueueColumn(status, sum(group.count for group in groups), changes[:CHANGES_SHOWN])
+    if not any(column.total for column in columns.values()):
+        return []
+    # A project uses either the landing branch or pull requests, and many never send a change back.
+    unused_end = ChangeStatus.LANDED if columns[ChangeStatus.PULL_REQUEST].total else ChangeStatus.PULL_REQUEST
+    optional = {unused_end, ChangeStatus.SENT_BACK}
+    return [column for column in columns.values() if column.total or column.status not in optional]
+
+
+def _choose_column(status: ChangeStatus) -> ChangeStatus:
+    return status if status in QUEUE_COLUMNS else status.heading
 
 
 def _find_usage(rows: Sequence[UsageRow], day: str) -> UsageRow:
@@ -155,7 +151,7 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
     if attention.halts:
         yield f"{_halted(attention)} {'were' if is_past else 'are'} halted"
     # A task that has used up its budget also asks a question, but is reported only in the budget's clause.
-    at_budget = sum(task.question.kind == "budget" for task in problems.asking)
+    at_budget = sum(task.status is ChangeStatus.OVER_BUDGET for task in problems.asking)
     if attention.budgets or at_budget:
         yield f"a budget {_to_be(1, is_past=is_past)} used up"
     if problems.loss:
@@ -167,9 +163,9 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
     if asking_agents := len(awaiting_approval) + len(attention.asking_agents):
         waits = "waits" if asking_agents == 1 else "wait"
         yield f"{count_noun(asking_agents, 'agent')} {'waited' if is_past else waits} for your answer"
-    if taken_over := sum(task.question.kind == TAKEN_OVER for task in problems.asking):
+    if taken_over := sum(task.status is ChangeStatus.TAKEN_OVER for task in problems.asking):
         yield f"{count_noun(taken_over, 'task')} {_to_be(taken_over, is_past=is_past)} taken over"
-    if issues := sum(task.question.kind == OUTSIDER for task in problems.asking):
+    if issues := sum(task.status is ChangeStatus.OUTSIDER for task in problems.asking):
         yield f"{count_noun(issues, 'issue')} {_to_be(issues, is_past=is_past)} waiting for your approval"
     if asking_tasks := len(problems.asking) - at_budget - taken_over - issues:
         has = "has" if asking_tasks == 1 else "have"

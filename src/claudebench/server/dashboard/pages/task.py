@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import dropwhile
@@ -12,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 import msgspec
 
 from claudebench.base.machine.workspace import is_workspace
-from claudebench.client.records.change import ChangeRecord, CodeChange, describe_progress
+from claudebench.client.generated import types
 from claudebench.core.domains.tasks.history import LEFT_OUT
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
@@ -26,13 +25,15 @@ from claudebench.server.dashboard.conversation import (
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
-from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles, WorkerMetadata, read_valid_fields
+from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles, read_metadata
 from claudebench.work.review.items import add_forge_records, read_item
+from claudebench.work.review.status import ChangeStatus, describe_obstacle
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from claudebench.agents.domains.sessions.model import SessionDetails
+    from claudebench.client.records.change import ChangeRecord, CodeChange
     from claudebench.core.domains.tasks.history import TaskHistory
     from claudebench.core.domains.tasks.model import Task
     from claudebench.core.domains.tasks.output import TaskOutputPart
@@ -95,10 +96,11 @@ AXIS_MIN_MS = 60_000
 
 
 class TaskRow(NamedTuple):
-    """A task with its workspace, as the pages show it."""
+    """A task with its workspace, as the pages show it. `status` is its change's, where the page has read that."""
 
     workspace: str
     task: Task
+    status: ChangeStatus | None = None
 
     @property
     def state(self) -> str:
@@ -112,6 +114,17 @@ class TaskRow(NamedTuple):
     @property
     def state_name(self) -> str:
         return STATES[self.state]
+
+    @property
+    def is_in_review(self) -> bool:
+        """Whether it is completed, but its change is neither merged nor dropped."""
+        return self.task.status == "completed" and self.status is not None and not self.status.traits.is_done
+
+    @property
+    def status_tag(self) -> str:
+        """The words of its change's status, unless its own state says the same."""
+        repeats_state = {ChangeStatus.NOT_FINISHED, ChangeStatus.FAILED, ChangeStatus.COMPLETED}
+        return self.status.words if self.status and self.status not in repeats_state else ""
 
     @property
     def since_ms(self) -> int:
@@ -152,6 +165,11 @@ class HistoryLine(NamedTuple):
     text: str
     detail: str
     is_in_conversation: bool
+
+
+def as_client_task(task: Task) -> types.Task:
+    """Return a task as a client receives it, for the code that the command line shares."""
+    return msgspec.json.decode(encode_json(task), type=types.Task)
 
 
 def read_attempts(events: Sequence[Event]) -> list[Attempt]:
@@ -282,7 +300,8 @@ async def read_task(page: PageRequest) -> PageContent:
         _read_change(page, workspace, id_),
         page.read("usage.list", workspace, by=["model"], tasks=[id_]),
     )
-    item = read_item(json.loads(encode_json(task)), record)
+    client_task = as_client_task(task)
+    item = read_item(client_task, record)
     await add_forge_records(page.reader(workspace), [item])
     all_attempts = read_attempts(events)
     attempts = all_attempts[-ATTEMPTS_SHOWN:]
@@ -293,7 +312,7 @@ async def read_task(page: PageRequest) -> PageContent:
     is_open = task.status in {"pending", "in_progress"}
     saved = await read_saved_calls(page, workspace, id_) if attempts else None
     session = sessions.get(agents[0]) if agents else None
-    program = _read_metadata(task).agent or (str(item.change.author) if item.change else "")
+    program = read_metadata(client_task).agent or (str(item.change.author) if item.change else "")
     agent, _, chosen_model = (session.session.agent if session else program).partition(":")
     used_models = [row.group["model"] for row in usage.rows if row.requests and row.group["model"]]
     user = "You" if (task.member or "") == page.identity.member else task.member or "The owner"
@@ -304,8 +323,8 @@ async def read_task(page: PageRequest) -> PageContent:
         "agent": agent,
         "model": ", ".join(used_models) or chosen_model,
         "usage": usage.total,
-        "progress": describe_progress(record.state, record.reason) if record else "",
-        "row": TaskRow(workspace, task),
+        "obstacle": describe_obstacle(record) if record else "",
+        "row": TaskRow(workspace, task, item.status),
         "task": task,
         "item": item,
         "created_ms": unix_ms(task.created_at),
@@ -317,7 +336,7 @@ async def read_task(page: PageRequest) -> PageContent:
         "spans": _read_spans(page, attempts, holder),
         "history": history[:EVENTS_SHOWN],
         "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
-        "files": _collect_files(task, item.change, saved, _find_files(page, attempts, sessions)),
+        "files": _collect_files(client_task, item.change, saved, _find_files(page, attempts, sessions)),
         "saved": saved,
         "conversation": await _read_conversation(page, workspace, task, history),
         "result": describe_json(task.result) if task.result else "",
@@ -381,7 +400,7 @@ async def _read_conversation(
         ConversationEntry(f"note-{line.id}", line.at_ms, "note", f"{line.agent} {line.text}") for line in boundaries
     ]
     limit = ENTRIES_MAX if "all" in page.query else ENTRIES_SHOWN
-    return await asyncio.to_thread(build_conversation, parts, task.comments or [], reversed(notes), limit)
+    return await asyncio.to_thread(build_conversation, parts, task, reversed(notes), limit)
 
 
 async def _read_output(page: PageRequest, workspace: str, task: Task) -> list[TaskOutputPart]:
@@ -396,19 +415,15 @@ async def _read_output(page: PageRequest, workspace: str, task: Task) -> list[Ta
     return parts
 
 
-def _read_metadata(task: Task) -> WorkerMetadata:
-    return read_valid_fields(msgspec.json.decode(task.metadata), WorkerMetadata)
-
-
 def _collect_files(
-    task: Task, change: CodeChange | None, saved: SavedCallsSection | None, edited: list[str]
+    task: types.Task, change: CodeChange | None, saved: SavedCallsSection | None, edited: list[str]
 ) -> TaskFiles:
     """Return the task's changed files. A worker has them from git; for a session, hooks and snapshots show them."""
     paths = [file.path for file in change.files] if change else []
     count = change.file_count if change else 0
     if paths and task.status == "completed":
         return TaskFiles(paths, count)
-    if running := _read_metadata(task).changed_files:
+    if running := read_metadata(task).changed_files:
         paths += running.paths
         count = max(count, running.count)
     elif not paths:

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.server.dashboard.formats import format_count
 from claudebench.server.dashboard.page import PageContent, read_record
-from claudebench.server.dashboard.pages.task import STATES, TaskRow, read_task
+from claudebench.server.dashboard.pages.task import STATES, TaskRow, as_client_task, read_task
 from claudebench.server.dashboard.search_text import parse_search
+from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from claudebench.agents.domains.usage.model import UsageRow
     from claudebench.core.domains.tasks.model import TaskPage
@@ -35,6 +36,8 @@ ROWS_MAX = 500
 ROWS = {str(rows): rows for rows in range(ROWS_MIN, ROWS_MAX + 1, ROWS_MIN)}
 GROUP_ROWS = 40
 CARDS = 20
+COMPLETED_READ = 200  # the latest tasks among which the board looks for changes in review
+IN_REVIEW = "review"  # the board's column for completed tasks whose changes are not merged yet
 
 
 class TaskOrder(NamedTuple):
@@ -132,9 +135,16 @@ async def read_tasks(page: PageRequest) -> PageContent:
     counts = await count_tasks(page, await page.workspaces(repository))
     filters = _read_filters(search)
     orders = {"failed": NEWEST, "completed": NEWEST, "cancelled": NEWEST, "pending": OLDEST if is_oldest else URGENT}
+    limits = {"completed": COMPLETED_READ} if is_board and not state else {}
     groups = await asyncio.gather(
-        *(read_group(page, counts, status, orders.get(status, URGENT), limit, **filters) for status in statuses),
+        *(
+            read_group(page, counts, status, orders.get(status, URGENT), limits.get(status, limit), **filters)
+            for status in statuses
+        )
     )
+    groups = await _add_statuses(page, groups)
+    if is_board:
+        groups = [column for group in groups for column in _split_by_review(group, limit)]
     values = {
         "search": search,
         "state": state,
@@ -150,17 +160,52 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "default_workspace": page.app.resolve_workspace("", page.identity),  # '' selects the caller's default workspace
         "next_rows": min(limit + ROWS_MIN, ROWS_MAX),
         "url": partial(_url, page),
-        "states": STATES,
+        "states": STATES | {IN_REVIEW: "In review"},
+        "in_review": IN_REVIEW,
         "format_count": format_count,
     }
     return PageContent("tasks.html", "Tasks", values)
 
 
+async def _add_statuses(page: PageRequest, groups: Sequence[TaskGroup]) -> list[TaskGroup]:
+    """Return the groups with the status of each task's change."""
+    ids = _list_ids(row for group in groups for row in group.rows)
+    replies = await asyncio.gather(*(page.read("change.list", name, ids=ids[name]) for name in ids))
+    records = {
+        (name, record.task_id): record for name, reply in zip(ids, replies, strict=True) for record in reply.changes
+    }
+
+    def add_status(row: TaskRow) -> TaskRow:
+        item = read_item(as_client_task(row.task), records.get((row.workspace, row.task.id)))
+        return row._replace(status=item.status)
+
+    return [replace(group, rows=list(map(add_status, group.rows))) for group in groups]
+
+
+def _split_by_review(group: TaskGroup, limit: int) -> list[TaskGroup]:
+    """Return the board's columns for a group. A completed task is in review until its change is merged or dropped."""
+    if group.status != "completed":
+        return [group]
+    in_review = [row for row in group.rows if row.is_in_review]
+    done = [row for row in group.rows if not row.is_in_review]
+    has_read_all = group.is_exact and len(group.rows) == group.count
+    return [
+        TaskGroup(IN_REVIEW, in_review[:limit], len(in_review), has_read_all),
+        TaskGroup(group.status, done[:limit], group.count - len(in_review), group.is_exact),
+    ]
+
+
+def _list_ids(rows: Iterable[TaskRow]) -> dict[str, list[str]]:
+    """Return the ids of tasks by workspace."""
+    ids: dict[str, list[str]] = {}
+    for row in rows:
+        ids.setdefault(row.workspace, []).append(row.task.id)
+    return ids
+
+
 async def _read_usage(page: PageRequest, rows: Sequence[TaskRow]) -> dict[tuple[str, str], UsageRow]:
     """Return the usage of tasks on all their days, by workspace and id."""
-    ids: dict[str, list[str]] = {}
-    for workspace, task in rows:
-        ids.setdefault(workspace, []).append(task.id)
+    ids = _list_ids(rows)
     replies = await asyncio.gather(
         *(page.read("usage.list", name, by=["workspace", "task"], tasks=ids[name]) for name in ids)
     )

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.base.agent_choice import split_agent
 from claudebench.base.identity import CHECKOUT_ROLE_PREFIX, OWNER, SANDBOX_ROLE
-from claudebench.client.records.change import ChangeState, describe_progress
+from claudebench.client.records.change import ChangeRecord
 from claudebench.client.records.issue import IssueRecord
 from claudebench.client.records.pull_request import PullRequestRecord, read_stored_pull_request
 from claudebench.core.cluster.halts import Halts
@@ -25,6 +25,8 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.errors import NotFound, join_names
+from claudebench.work.model import WORK_COMMAND
+from claudebench.work.review.status import ChangeStatus, TaskFacts, derive_status, describe_obstacle
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -37,7 +39,6 @@ SCRIPTS = (EXPLAIN,)
 NAMED_MAX = 3  # names that a sentence lists before "N others"
 # For each unit: the shortest duration that uses it (ms), its length (ms), and its name.
 UNITS = ((172_800_000, 86_400_000, "days"), (7_200_000, 3_600_000, "h"), (120_000, 60_000, "min"))
-START_WORKER = "claudebench work"
 ASK_AGENT = 'an agent session takes a task when you write to it: "take the next task"'
 Reason = Literal[
     "completed",
@@ -123,8 +124,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     pause: str = ""  # why the first of `instances` is paused
     member: str = ""
     agent: str = ""  # the agent and model that the task has chosen
-    change_state: ChangeState = ChangeState.WORKING  # of the holder's change, if it has one
-    change_reason: str = ""
+    change: ChangeRecord | None = None  # the holder's change, with only the facts for its status
     issue: IssueRecord | UnsetType = UNSET
 
 
@@ -205,8 +205,11 @@ def _explain_holder(task_id: str, facts: TaskReason) -> Explanation:
         return Explanation(
             f"It is reserved for {holder}, which has not started it. {state}.", f"claudebench task unassign {task_id}"
         )
-    if progress := describe_progress(facts.change_state, facts.change_reason):
-        return Explanation(f"Its change {progress}. {holder} holds the task until the change has landed.")
+    status = derive_status(TaskFacts(facts.status), facts.change)
+    if facts.change and status and status not in {ChangeStatus.WORKING, ChangeStatus.SENT_BACK}:
+        obstacle = describe_obstacle(facts.change)
+        progress = f"{status.words}; it {obstacle}" if obstacle else status.words
+        return Explanation(f"Its change: {progress}. {holder} holds the task until the change has landed.")
     end = (
         f"Its {facts.ending} ends in {left}"
         if facts.ending
@@ -255,7 +258,7 @@ def _explain_delay(_: str, facts: TaskReason) -> Explanation:
 def _explain_type(_: str, facts: TaskReason) -> Explanation:
     """Explain that no live worker takes the task's type. `facts.required` begins with `@` if it has one."""
     if not facts.required.startswith("@"):
-        return Explanation("The live workers only do tasks of their types, and it has no type.", START_WORKER)
+        return Explanation("The live workers only do tasks of their types, and it has no type.", WORK_COMMAND)
     return Explanation(f"No live worker has the function {_task_type(facts)}; start the program that has it.")
 
 
@@ -284,9 +287,9 @@ def _start_worker_command(facts: TaskReason) -> str:
     if SANDBOX_ROLE in facts.required.split(","):
         return "claudebench work --sandbox"
     if facts.agent:
-        worker = f"claudebench worker --roles {facts.required}" if facts.required else START_WORKER
+        worker = f"claudebench worker --roles {facts.required}" if facts.required else WORK_COMMAND
         return f"{worker} --agent {split_agent(facts.agent).agent}"
-    return f"claudebench worker --roles {facts.required} -- claude -p {{text}}" if facts.required else START_WORKER
+    return f"claudebench worker --roles {facts.required} -- claude -p {{text}}" if facts.required else WORK_COMMAND
 
 
 def _explain_agent(task_id: str, facts: TaskReason) -> Explanation:
@@ -336,7 +339,7 @@ def _explain_workers(_: str, facts: TaskReason) -> Explanation:
 def _explain_capacity(cause: str, facts: TaskReason) -> Explanation:
     """Explain that a task only waits for a busy worker, and how `work` runs more tasks at once."""
     command = _start_worker_command(facts)
-    if command.split()[:2] != START_WORKER.split():  # another kind of worker, which has other options
+    if command.split()[:2] != WORK_COMMAND.split():  # another kind of worker, which has other options
         return Explanation(cause, command)
     return Explanation(f"{cause} It starts when one is free, or sooner with more agents.", f"{command} --agents 2")
 
@@ -418,7 +421,7 @@ EXAMPLES = {
                     "status": "pending",
                     "reason": "no_worker",
                     "explanation": "No worker is alive.",
-                    "nextStep": START_WORKER,
+                    "nextStep": WORK_COMMAND,
                 },
                 given=(CREATE,),
             ),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from dataclasses import dataclass
 from itertools import chain
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -12,9 +13,10 @@ from msgspec import Meta
 
 from claudebench.agents.domains.sessions.model import read_text_start
 from claudebench.agents.undo.model import Restorable
+from claudebench.client.records.change import ChangeRecord
 from claudebench.core.domains.resilience.model import CIRCUIT_CAUSES
 from claudebench.core.domains.system.metrics import MetricsCollector
-from claudebench.core.domains.tasks.model import TaskQuestion
+from claudebench.core.domains.tasks.model import Status, TaskQuestion
 from claudebench.core.domains.tasks.stored_task import read_question
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.protection import ProtectionGap, ProtectionGaps
@@ -23,6 +25,7 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import AllWorkspaces, Workspaces
+from claudebench.work.review.status import UNFINISHED, ChangeStatus, TaskFacts, derive_question_status, derive_status
 from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, MissingAgentQueue
 
 if TYPE_CHECKING:
@@ -30,6 +33,7 @@ if TYPE_CHECKING:
 
 PROBLEMS = LuaScript(__package__, "problems")
 SCRIPTS = (PROBLEMS,)
+NAMED_CHANGES_MAX = 4  # of a group
 
 
 class ListProblems(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
@@ -66,6 +70,7 @@ class AskingTask(msgspec.Struct, omit_defaults=True):
     epoch: int
     text: str
     question: TaskQuestion
+    status: ChangeStatus
     member: str = ""
 
 
@@ -153,6 +158,19 @@ class Problems(msgspec.Struct, rename="camel"):
     unprotected: list[ProtectionGap]
 
 
+class OpenChangeFacts(msgspec.Struct, array_like=True):
+    """An open change as problems.lua returns it. `name` is its task's id, or its own if it has no task."""
+
+    record: ChangeRecord
+    name: str
+    title: str
+    member: str
+    task_status: Status | None = None
+
+
+_decode_open_changes = msgspec.msgpack.Decoder(list[OpenChangeFacts]).decode
+
+
 @dataclass(frozen=True, slots=True)
 class ProblemStore:
     """Reads the open problems of a workspace from the store."""
@@ -162,7 +180,7 @@ class ProblemStore:
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
         """Read what needs the user's attention in a workspace. `given_ms` replaces the store's time in tests."""
         reply = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
-        tasks, circuits, groups, pauses, asking, lost, changes, change_groups, notices, unserved = reply
+        tasks, circuits, groups, pauses, asking, lost, changes, open_changes, notices, unserved = reply
         return Problems(
             tasks=[_failed_task(workspace, *task) for task in tasks],
             circuits=[
@@ -171,14 +189,11 @@ class ProblemStore:
             ],
             deliveries=[FailedDeliveries(workspace, group.decode(), count) for group, count in groups],
             pauses=[WorkerPause(workspace, name.decode(), reason.decode()) for name, reason in sorted(pauses)],
-            asking=[
-                AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), read_question(asked), member.decode())
-                for n, epoch, member, text, asked in asking
-            ],
+            asking=[_asking_task(workspace, *task) for task in asking],
             loss="",
             destroyed=[DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
             changes=[SetAsideChange(workspace, *(field.decode() for field in change)) for change in changes],
-            change_groups=[_change_group(workspace, *group) for group in change_groups],
+            change_groups=_group_changes(workspace, _decode_open_changes(open_changes)),
             run_notices=[
                 RunNotice(workspace, member.decode(), at_ms, text.decode()) for member, at_ms, text in notices
             ],
@@ -190,9 +205,33 @@ class ProblemStore:
         )
 
 
-def _change_group(workspace: str, member: bytes, stage: Any, count: int, oldest: list[list[bytes]]) -> ChangeGroup:
-    titles = [ChangeTitle(id_.decode(), title.decode()) for id_, title in oldest]
-    return ChangeGroup(workspace, member.decode(), stage.decode(), count, titles)
+def _group_changes(workspace: str, changes: list[OpenChangeFacts]) -> list[ChangeGroup]:
+    """Count the changes that wait for a user or that a worker has, by user and status."""
+    groups: dict[tuple[str, ChangeStatus], list[OpenChangeFacts]] = defaultdict(list)
+    for change in changes:
+        # Questions and failures have lists of their own, so they must not hide a change that waits for review.
+        task = TaskFacts(change.task_status) if change.task_status in UNFINISHED else None
+        status = derive_status(task, change.record)
+        is_with_worker = change.task_status == "in_progress"
+        if status and (status.traits.waits_for_review or status is ChangeStatus.PULL_REQUEST or is_with_worker):
+            groups[change.member, status].append(change)
+    return [
+        ChangeGroup(
+            workspace,
+            member,
+            status,
+            count=len(group),
+            oldest=[ChangeTitle(change.name, change.title) for change in group[:NAMED_CHANGES_MAX]],
+        )
+        for (member, status), group in groups.items()
+    ]
+
+
+def _asking_task(workspace: str, n: int, epoch: int, member: bytes, *rest: Any) -> AskingTask:
+    has_findings, text, packed_question = rest
+    question = read_question(packed_question)
+    status = derive_question_status(question.kind, has_findings=bool(has_findings))
+    return AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), question, status, member.decode())
 
 
 def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes, *rest: Any) -> FailedTask:

@@ -90,6 +90,9 @@ class ChangeUpdateRequest(ChangeRequest):
         Meta(description="The tasks whose changes it builds on"),
     ] = None
     reason: Annotated[str | None, Meta(description="Why it is in this state; a long text is shortened")] = None
+    is_repair: Annotated[
+        bool | None, Meta(description="With `working`: whether the agent repairs a conflict or a failed check")
+    ] = None
     details: Annotated[CodeChange | None, Meta(description="Replaces the stored details and diff")] = None
     findings: Annotated[
         Annotated[list[ScreeningFinding], Meta(max_length=FINDINGS_MAX)] | None,

@@ -83,6 +83,7 @@ class PackedUpdate(msgspec.Struct):
     repairs: int | None
     depends_on: list[str] | None
     reason: str | None
+    is_repair: bool | None
     details: PackedDetails | None
     findings: list[ScreeningFinding] | None
 
@@ -158,6 +159,7 @@ class ChangeStore:
             repairs=request.repairs,
             depends_on=request.depends_on,
             reason=request.reason and request.reason[:MESSAGE_MAX],
+            is_repair=request.is_repair,
             details=_pack_details(request.details),
             findings=request.findings,
         )

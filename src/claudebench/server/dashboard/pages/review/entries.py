@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from claudebench.client.records.change import ChangeRecord
 from claudebench.errors import NotFound
+from claudebench.server.dashboard.pages.task import as_client_task
 from claudebench.server.dashboard.pages.tasks import NEWEST, ROWS_MAX, count_tasks, read_group
-from claudebench.server.transports.http import encode_json
-from claudebench.work.review.items import STATUSES, add_forge_records, read_item
+from claudebench.work.review.items import TASK_STATUSES, add_forge_records, read_item
+from claudebench.work.review.status import ChangeStatus
 
 if TYPE_CHECKING:
     from claudebench.client.records.change import CodeChange
@@ -38,9 +38,10 @@ class ReviewEntry:
         return f"{self.workspace}-{self.record.id or self.item.id}"
 
     @property
-    def position(self) -> tuple[str, int]:
-        """The sort key within a group: the workspace, then the task number."""
-        return self.workspace, int(self.task.id.removeprefix("t-")) if self.task else 0
+    def position(self) -> tuple[str, float]:
+        """The sort key under a heading: the workspace, then the task number."""
+        _, number = self.item.order
+        return self.workspace, number
 
     @property
     def is_approved(self) -> bool:
@@ -55,19 +56,17 @@ class ReviewEntry:
     @property
     def revision(self) -> int:
         """The landed revision to show, or 0 if the user must look at work that has not landed."""
-        is_stuck = self.item.group in {"check failed", "stopped"} and not self.item.is_mergeable
-        return 0 if is_stuck else self.record.landed_revision
-
-    def offers(self, command: str) -> bool:
-        """Return whether the terminal's review offers a command, such as `task retry`, as a next step."""
-        return any(offered.startswith(command) for offered in self.item.commands)
+        change = self.item.change
+        has_failed_check = self.item.status is ChangeStatus.FAILED and change and change.check.has_failed
+        is_stuck = has_failed_check or self.item.status is ChangeStatus.STOPPED
+        return 0 if is_stuck and not self.item.is_mergeable else self.record.landed_revision
 
 
 async def list_entries(page: PageRequest) -> tuple[list[ReviewEntry], bool]:
     """Return the open changes and the latest tasks of each status in display order, and whether there are more."""
     workspaces = await page.workspaces()
     counts = await count_tasks(page, workspaces)
-    groups = [await read_group(page, counts, status, NEWEST, ROWS_MAX) for status in STATUSES]
+    groups = [await read_group(page, counts, status, NEWEST, ROWS_MAX) for status in TASK_STATUSES]
     tasks = {(row.workspace, row.task.id): row.task for group in groups for row in group.rows}
     is_cut = any(len(group.rows) < group.count for group in groups)
     entries = []
@@ -80,7 +79,7 @@ async def list_entries(page: PageRequest) -> tuple[list[ReviewEntry], bool]:
                 task = await _find_task(page, workspace, record.task_id)
             entries.append(make_entry(page, workspace, task, record))
     entries += [make_entry(page, workspace, task, None) for (workspace, _), task in tasks.items()]
-    entries = [entry for entry in entries if entry.item.group]  # a task with nothing to review has no group
+    entries = [entry for entry in entries if entry.item.is_listed]
     for workspace in workspaces:
         items = [entry.item for entry in entries if entry.workspace == workspace]
         await add_forge_records(page.reader(workspace), items)
@@ -125,7 +124,7 @@ async def read_revision(
 
 def make_entry(page: PageRequest, workspace: str, task: Task | None, record: ChangeRecord | None) -> ReviewEntry:
     """Return the entry for a task, a change, or both."""
-    item = read_item(json.loads(encode_json(task)), record)
+    item = read_item(as_client_task(task) if task else None, record)
     url = review_url(page, workspace, id=item.id)
     return ReviewEntry(workspace, task, record or ChangeRecord(id=""), item, url)
 
@@ -148,10 +147,11 @@ def requested_revision(page: PageRequest, parameter: str) -> int:
         return 0
 
 
-def _display_order(entry: ReviewEntry) -> tuple[bool, int, tuple[str, int]]:
-    group_index, _ = entry.item.order
+def _display_order(entry: ReviewEntry) -> tuple[bool, int, tuple[str, float]]:
+    heading_index, _ = entry.item.order
     # A change that the user has just sent back stays in sight.
-    return entry.item.group not in {"landed", "pull request", "rejected", "sent back"}, group_index, entry.position
+    is_on_top = entry.item.heading in {ChangeStatus.LANDED, ChangeStatus.PULL_REQUEST, ChangeStatus.SENT_BACK}
+    return not is_on_top, heading_index, entry.position
 
 
 async def _list_records(page: PageRequest, workspace: str) -> tuple[list[ChangeRecord], bool]:

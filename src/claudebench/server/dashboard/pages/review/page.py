@@ -28,7 +28,8 @@ from claudebench.server.dashboard.pages.review.entries import (
     review_url,
 )
 from claudebench.work.forge.links import describe_unattended
-from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_groups
+from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_by_heading
+from claudebench.work.review.status import ChangeStatus
 
 if TYPE_CHECKING:
     from claudebench.agents.domains.usage.model import UsageRow
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.pages.review.entries import ReviewEntry
     from claudebench.work.domains.backlog.explanation import TaskExplanation
 
-ENTRIES_SHOWN = 200  # of each group, because an open page is requested again after every event
+ENTRIES_SHOWN = 200  # under each heading, because an open page is requested again after every event
 REJECTION_PREFIX = "The change was rejected in review: "  # of the comment that reject.lua adds to the task
 
 
@@ -108,10 +109,10 @@ async def read_review(page: PageRequest) -> PageContent:
     if page.path == "/review/diff":
         return await read_diff(page)
     counted, is_cut = await list_entries(page)
-    entries = [entry for entry in counted if entry.item.group != "open"]  # open tasks are counted, but not listed
+    entries = [entry for entry in counted if entry.item.heading is not ChangeStatus.NOT_FINISHED]  # only counted
     chosen = await _choose_entry(page, entries)
     values = {
-        "titles": count_groups(entry.item for entry in counted),
+        "titles": count_by_heading(entry.item for entry in counted),
         "entries": entries,
         "entries_shown": ENTRIES_SHOWN,
         "is_cut": is_cut,
@@ -144,7 +145,7 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
         entry.item.change = await read_revision(page, entry, revision, digest, diff=False) or entry.item.change
     await add_forge_records(page.reader(entry.workspace), [entry.item])
     shown = {"id": entry.item.id, "revision": revision, "digest": digest}
-    is_pending = entry.item.status == "pending"
+    is_pending = entry.item.task_status == "pending"
     # A narrow window shows the list until the user has chosen a change, also after an update.
     shows_list = "list" in page.query or "id" not in page.query
     return OpenChange(

@@ -1,6 +1,6 @@
 -- explain: finds the reason why a task does not run, or who has it.
 --
--- uses  clock task changes wait_reasons refuse pull_requests issues
+-- uses  clock task changes status_facts wait_reasons refuse pull_requests issues
 -- KEYS  task alive inst
 -- ARGV  given_ms n
 -- Returns {a `TaskReason` (explanation.py), the task's pull request or ''}, as MessagePack.
@@ -25,8 +25,8 @@ local function describe_owner(reason)
   end
   local c = change_of(t)
   if c and c.epoch == t.epoch then
-    holder.change_state = c.state
-    holder.change_reason = c.reason
+    holder.change = status_facts(c)
+    holder.change.reason = c.reason
   end
   return holder
 end

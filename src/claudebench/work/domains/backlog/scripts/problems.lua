@@ -1,21 +1,23 @@
 -- problems: returns what a user has to decide about: failed tasks, open circuits, dead letters and paused workers.
 --
 -- flags  allow-oom
--- uses  circuit task changes change_groups run_notices wait_reasons
--- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges sigs ready
+-- uses  circuit task changes status_facts run_notices wait_reasons
+-- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges openchanges sigs ready
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups, pauses, questions, losses, changes, groups of changes, run notices, unserved}.
+-- Returns {tasks, circuits, groups, pauses, questions, losses, changes, open changes, run notices, unserved}.
+-- The open changes are a list of `OpenChangeFacts` (problems.py), as MessagePack.
 -- An unserved queue is {member, agent, number of its first task, tasks}.
 -- A change is {id, task id, title, state, member}. A task is {n, text, agent, error, attempts,
 -- max_attempts, ms since it failed, dead, epoch, member}; its text and its error are JSON that is cut off. A circuit is
 -- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
--- in ms, JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, member, text,
--- question (JSON)}; the questions of the oldest tasks come first.
+-- in ms, JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, member,
+-- whether its change has findings, text, question (JSON)}; the questions of the oldest tasks come first.
 local FAILED_MS = 86400000
 local SCANNED_MAX = 200
 local TEXT_BYTES = 1000
 local INSTANCES_MAX = 1000
 local AGENT_QUEUES_MAX = 16
+local OPEN_CHANGES_MAX = 1000 -- as many as the review page lists
 local tasks = {}
 local circuits = {}
 local groups = {}
@@ -59,7 +61,9 @@ end
 local questions = redis.call('ZRANGE', k_asking, 0, limit - 1)
 for at, n in ipairs(questions) do
   local t = load_task(n)
-  questions[at] = {tonumber(n), t.epoch, member_in(t.sig), read_task(n, 'result')}
+  local c = change_of(t)
+  local has_findings = c and c.findings and #c.findings > 0
+  questions[at] = {tonumber(n), t.epoch, member_in(t.sig), has_findings and 1 or 0, read_task(n, 'result')}
 end
 
 local losses = {}
@@ -76,6 +80,15 @@ for _, id in ipairs(redis.call('ZREVRANGE', k_asidechanges, 0, limit - 1)) do
   if not is_retried then changes[#changes + 1] = {c.id, c.task_id, c.title, c.state, c.member or ''} end
 end
 
+local open_changes = redis.call('ZRANGE', k_openchanges, 0, OPEN_CHANGES_MAX - 1)
+for at, id in ipairs(open_changes) do
+  local c = load_change(id)
+  -- An accepted change is counted whatever its task does, and most changes are accepted.
+  local is_accepted = is_in_series(c) and accepts_revision(c, c.landed_revision)
+  local t = not is_accepted and c.n and load_task(c.n)
+  open_changes[at] = {status_facts(c), c.n and c.task_id or c.id, c.title, c.member or '', t and t.status or nil}
+end
+
 local unserved = {}
 local queues_checked = 0
 for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
@@ -88,4 +101,5 @@ for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
     end
   end
 end
-return {tasks, circuits, groups, pauses, questions, losses, changes, group_changes(), recent_run_notices(), unserved}
+return {tasks, circuits, groups, pauses, questions, losses, changes, cmsgpack.pack(open_changes), recent_run_notices(),
+  unserved}

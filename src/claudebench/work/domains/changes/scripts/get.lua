@@ -1,12 +1,12 @@
 -- get: returns a change by its own id or by its task's, with its latest details or a landed revision's.
 --
--- uses  change_records refuse
+-- uses  change_records status_facts refuse
 -- KEYS  changedetails
 -- ARGV  given_ms id with_diff revision
 -- `revision` is 0 for the latest details. Returns {record, details, comments, CI log, diff}.
 local c = find_change(id)
 if not c then return refuse_unknown(id) end
-c.state = current_state(c)
+correct_progress(c)
 local key = k_changedetails(c.id)
 local suffix = ''
 if tonumber(revision) == c.details_revision then

@@ -1,6 +1,6 @@
 -- list: returns a page of the open changes, oldest first, or of the changes with given ids.
 --
--- uses  change_records executors
+-- uses  change_records status_facts executors
 -- KEYS  changedetails openchanges serieschanges series
 -- ARGV  given_ms series_name packed_ids with_details cursor member
 -- `packed_ids` is a list or nil (MessagePack). A cursor is the last change's number, or its index in that list.
@@ -22,7 +22,7 @@ local bytes = 0
 for at = first, #ids do
   local c = find_change(ids[at])
   if c then
-    c.state = current_state(c)
+    correct_progress(c)
     local packed = cmsgpack.pack(c)
     local details = with_details == '1' and redis.call('HGET', k_changedetails(c.id), 'details')
     rows[#rows + 1] = {packed, details}

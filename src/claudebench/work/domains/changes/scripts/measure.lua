@@ -1,6 +1,6 @@
 -- measure: returns the length of the merge queue, and the totals of its checks and waits.
 --
--- uses  changes change_records
+-- uses  changes change_records status_facts
 -- KEYS  queuedchanges changemeta
 -- ARGV  given_ms
 -- Returns {queued, checking, checks, their ms, waits, their ms}. Only the newest COUNTED_MAX changes are counted.

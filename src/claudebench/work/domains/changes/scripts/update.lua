@@ -2,6 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep task dependencies persons changes change_records series refuse event change_tasks pull_requests
+-- uses  status_facts
 -- KEYS  changedetails task dependents
 -- ARGV  given_ms actor meta packed_update
 -- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details, line comments, CI log}.
@@ -39,6 +40,7 @@ local function refuse_other_series(series_name, c, p)
 end
 
 local function reply(c)
+  correct_progress(c)
   local details, comments, output = unpack(redis.call('HMGET', k_changedetails(c.id), 'details', 'comments', 'output'))
   return {last_position(), cmsgpack.pack(c), details, comments, output, is_repeatable = true}
 end
@@ -72,6 +74,7 @@ c.repairs = update.repairs or c.repairs
 c.depends_on = update.depends_on or c.depends_on
 c.findings = update.findings or c.findings
 c.reason = update.reason or c.reason
+if update.is_repair ~= nil then c.is_repair = update.is_repair end
 if is_transition then c.updated_ms = now_ms end
 if is_in_queue(c) then c.queued_ms = c.queued_ms or now_ms else measure_wait(c) end
 if is_transition and c.state == 'check_failed' then measure_check(update.details) end

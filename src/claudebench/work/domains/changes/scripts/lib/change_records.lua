@@ -1,5 +1,5 @@
 -- change_records: finds, creates and saves changes, and measures their checks and waits.
--- uses  clock task dependencies changes change_details runs refuse pull_requests
+-- uses  clock task dependencies changes change_details refuse pull_requests
 -- KEYS  task changemeta openchanges
 
 -- Returns the task with an id such as `t-7`, or nil.
@@ -23,12 +23,6 @@ end
 
 local function refuse_unknown(any_id)
   return refuse(NOT_FOUND, 'no change is recorded for ' .. any_id .. '; `claudebench review` lists the changes')
-end
-
--- Returns the state to report. A change has left the queue if the worker that queued it has lost the task.
-local function current_state(c)
-  if is_in_queue(c) and not running_task(c.n, c.epoch) then return 'working' end
-  return c.state
 end
 
 -- Returns the first line of a task's text. Only the text is decoded, because cjson refuses deeply nested metadata.
