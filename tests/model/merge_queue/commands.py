@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Any, cast
 from tests.model.merge_queue.simulation import current_process
 from tests.model.merge_queue.toy_project import act_as_agent, passes_check
 
+from claudebench.client.generated.commands import BlockingCommands
 from claudebench.client.records.change import CheckResult, ExecutorLease
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.job import AskUser, Job
 from claudebench.errors import Conflict, Stale
 from claudebench.work.merge_queue.landing import LandingSeries
@@ -186,7 +188,8 @@ class CloneCommands:
 
     async def _open_landing(self) -> tuple[Repository, LandingSeries]:
         repository = open_repository(await self._open_worktrees(), self.reporter.emit)
-        return repository, LandingSeries(repository, cast("AsyncClient", current_process()), self.reporter.emit)
+        client = cast("AsyncClient", current_process())
+        return repository, LandingSeries(repository, client, self.reporter.emit, ForwardedCommands(client.call))
 
     async def _open_worktrees(self) -> Worktrees:
         self._checkout = self._checkout or await open_checkout(self.path)
@@ -196,13 +199,13 @@ class CloneCommands:
 
 
 @dataclass(slots=True)
-class DropWitness:
+class DropWitness(BlockingCommands):
     """A client that notes the moment at which the server accepts a drop. The command may be killed afterwards."""
 
     client: Client
     work: ToyWork
 
-    def call(self, method: str, **params: Any) -> Any:
+    def call(self, method: str, /, **params: Any) -> Any:
         """Call a command of the server."""
         reply = self.client.call(method, **params)
         self.work.is_dropped |= method == "change.drop"
