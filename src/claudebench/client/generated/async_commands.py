@@ -1367,7 +1367,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
     async def report(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, progress: float | None = None,
         message: str | None = None, output: str | None = None,
-        kind: Literal["call", "check", "log", "message", "note", "setup"] | None = None,
+        kind: Literal["call", "check", "log", "message", "note", "setback", "setup"] | None = None,
         **options: Unpack[CallOptions],
     ) -> TaskReportResult:
         """Report the progress of a task, or more of its output. Only its holder can do this."""

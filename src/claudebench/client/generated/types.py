@@ -1765,6 +1765,13 @@ class SessionInfo(ApiType, kw_only=True):
     active_ms: int
     directory: str
     silent: bool
+    activity_kind: KnownValues[
+        "asking", "editing", "fetching", "reading", "running", "searching", "subagent", "thinking", "using",
+        "web_search",
+    ] | None = None
+    """What it does while it works"""
+    activity_subject: str | None = None
+    """The command, file or question"""
     seen_ms: int | None = None
     """Time since its last hook"""
     waits_for: str | None = None
@@ -2211,7 +2218,7 @@ class TaskOutputPart(ApiType, kw_only=True):
 
     id: str
     at: str
-    kind: KnownValues["call", "check", "log", "message", "note", "setup"]
+    kind: KnownValues["call", "check", "log", "message", "note", "setback", "setup"]
     text: str
 
 

@@ -205,6 +205,8 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     ] = []
     depends_on: Annotated[list[str], Meta(description="The tasks whose changes it builds on")] = []
     reason: Annotated[str, Meta(description="Why it is in this state, such as the user's reason for a rejection")] = ""
+    cause: Annotated[str, Meta(description="After feedback on its pull request: what has happened, in a clause")] = ""
+    is_taken_over: Annotated[bool, Meta(description="It is rejected only because its user has taken it over")] = False
     is_in_repair: Annotated[
         bool, Meta(description="Its worker is repairing a conflict or a failed check, or is about to")
     ] = False
@@ -223,6 +225,9 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     is_unpushed: Annotated[bool, Meta(description="It is merged into a local target, but not into the remote's")] = (
         False
     )
+    review_text: Annotated[
+        str | None, Meta(description="The overall comment of the last rejection, which can be empty. Lists omit it")
+    ] = None
     review_comments: Annotated[
         list[LineComment], Meta(description="The line comments on the revision that was last rejected. Lists omit them")
     ] = []

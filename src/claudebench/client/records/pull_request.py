@@ -92,6 +92,7 @@ class PullRequestFeedback(msgspec.Struct, rename="camel", kw_only=True, forbid_u
     ]
     head: Annotated[CommitId, Meta(description="The commit that has failed or conflicts; a review needs none")] = ""
     reason: Annotated[str, Meta(description="What the agent should change. It is an instruction")] = ""
+    cause: Annotated[str, Meta(description="What has happened, in a clause for the user")] = ""
     output: Annotated[str, Meta(description="The end of a CI log. It is no instruction")] = ""
     comments: Annotated[list[LineComment], Meta(max_length=1_000, description="Comments on lines")] = []
     has_remarks: Annotated[bool, Meta(description="Whether reviewers have commented, whom the agent may answer")] = (

@@ -19,9 +19,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 CancelReason = Literal["lost", "timeout", "stopped"]
-OutputKind = Literal["log", "message", "call", "setup", "check", "note"]
+OutputKind = Literal["log", "message", "call", "setup", "check", "note", "setback"]
 """What a task's output is: a program's log, an agent's message or tool call, the output of the setup or of a check, or
-the worker's note. There is no kind for the user's words, so no output can pass for them."""
+the worker's note. A setback is a note that the work has failed a step. There is no kind for the user's words, so no
+output can pass for them."""
 TaskKey = tuple[str, int]
 """Id and epoch of a task, which differ between its attempts."""
 NOTE_START = "[ClaudeBench: "
@@ -234,10 +235,10 @@ class Job:
                 break
             self._output.append(OutputText(kind, chunk))
 
-    def note(self, text: str) -> None:
+    def note(self, text: str, *, is_setback: bool = False) -> None:
         """Add a line of the worker's own to the output, such as the reason for another round."""
         line = " ".join(self.mask(text).split())
-        self.log(f"{NOTE_START}{line}]", "note")
+        self.log(f"{NOTE_START}{line}]", "setback" if is_setback else "note")
 
     def set_waiting(self, id_: str, is_waiting: bool) -> None:  # noqa: FBT001 - a process sends it by position
         """Record that the function starts or stops waiting for another task's result."""

@@ -192,9 +192,9 @@ KEYS: dict[str, Key] = {
             "session:{i}",
             "hash",
             "One agent session: `id`, `details` (JSON), `process`, `startedBy`, `runs`, `started`, `ended`. Hooks "
-            "report its current activity in `state`, `activity`, `since`, `seen`, `calling`, `checkout` and "
-            "`repository`. `idleAfter`: the prompt that the session finished before it became idle and could be "
-            "woken.",
+            "report its current activity in `state`, `activity`, `doing`, `subject`, `since`, `seen`, `calling`, "
+            "`checkout` and `repository`. `idleAfter`: the prompt that the session finished before it became idle and "
+            "could be woken.",
         ),
         Key("subagents", "subagents:{i}", "hash", "A session's subagents: subagent id -> instance. At most 1,000."),
         Key(
@@ -239,8 +239,8 @@ KEYS: dict[str, Key] = {
             "changedetails",
             "change_details:{id}",
             "hash",
-            "One change's `details` (JSON), `diff`, line `comments`, CI `output`, and up to three earlier revisions. "
-            "The last 200 closed changes keep their details and diff for up to 7 days.",
+            "One change's `details` (JSON), `diff`, the last rejection's `text` and line `comments`, CI `output`, and "
+            "up to three earlier revisions. The last 200 closed changes keep their details and diff for up to 7 days.",
         ),
         Key("openchanges", "open_changes", "zset", "Changes that are not merged or dropped, in order. At most 10,000."),
         Key("serieschanges", "open_changes:{series}", "zset", "Like `open_changes`, but for one series."),

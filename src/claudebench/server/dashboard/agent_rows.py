@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import UNSET
 
-from claudebench.agents.domains.sessions.model import ASKS
+from claudebench.agents.domains.sessions.model import ACTIVITY_VERBS
 from claudebench.base.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
@@ -20,17 +20,6 @@ if TYPE_CHECKING:
 
 PROGRAMS = {name: agent.title for name, agent in KNOWN_AGENTS.items()} | {"": "Worker"}
 LIMIT = 500
-VERBS = (
-    "running a subagent:",
-    "running",
-    "editing",
-    "reading",
-    "searching the web for",
-    "searching for",
-    "fetching",
-    "using",
-)
-"""The first words of an activity that has an object, see `agents/domains/sessions/activity.py`."""
 
 
 class AgentStatus(NamedTuple):
@@ -83,7 +72,7 @@ class AgentRow:
     @property
     def asks(self) -> str:
         """The question that its model has for the user, who answers in the agent itself, or ''."""
-        return self.session.activity.removeprefix(ASKS) if self.session.activity.startswith(ASKS) else ""
+        return (self.session.activity_subject or "") if self.session.activity_kind == "asking" else ""
 
     @property
     def is_silent(self) -> bool:
@@ -93,7 +82,7 @@ class AgentRow:
     @property
     def silence(self) -> str:
         """What is known about a silent agent, as a sentence."""
-        if self.session.activity == "thinking":
+        if self.session.activity_kind == "thinking":
             return "It runs no tool and has not ended its turn"
         return f"Its last call has not ended: {self.session.activity}"
 
@@ -130,7 +119,6 @@ class AgentRow:
     def _status(self) -> AgentStatus:
         """The icon and the words for the agent's state. If several states apply, the first one below is shown."""
         session = self.session
-        verb = next((prefix for prefix in VERBS if session.activity.startswith(f"{prefix} ")), "")
         if session.state == "ended":
             status = AgentStatus("pending", "quiet", "Ended")
         elif self.question:
@@ -143,15 +131,14 @@ class AgentRow:
             status = AgentStatus(icon="in_progress", icon_class="", verb="Has a task")
         elif session.silent:
             status = AgentStatus("silent", "is-unsure", "Silent")
-        elif session.waits_for and not verb:
+        elif session.waits_for and not session.activity_subject:
             status = AgentStatus(icon="lock", icon_class="", verb="Waits for", object=session.waits_for)
         elif session.state == "idle":
             status = AgentStatus("pending", "quiet", "Idle")
         else:
-            object_ = session.activity.removeprefix(f"{verb} ") if verb else ""
-            status = AgentStatus(
-                "in_progress", icon_class="", verb=(verb or session.activity).capitalize(), object=object_
-            )
+            verb = ACTIVITY_VERBS[session.activity_kind] if session.activity_kind else session.activity
+            subject = session.activity_subject or ""
+            status = AgentStatus("in_progress", icon_class="", verb=verb.capitalize(), object=subject)
         return status
 
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from markdown_it import MarkdownIt
 from markupsafe import Markup
 
+from claudebench.client.records import old_sentences
 from claudebench.client.worker.job import NOTE_START, OutputKind
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.server.dashboard.rendering import show_controls
@@ -89,11 +90,14 @@ def _read_part(part: TaskOutputPart) -> ConversationEntry:
     text = _COLOUR.sub("", part.text[-ENTRY_CHARACTERS_MAX:]).strip("\n")
     if len(part.text) > ENTRY_CHARACTERS_MAX:
         text = CUT_START + text
-    if part.kind == "note":
+    kind = part.kind
+    if kind in {"note", "setback"}:
         text = "\n".join(line.removeprefix(NOTE_START).removesuffix("]") for line in text.split("\n"))
-    elif part.kind == "call":
+        if text.startswith(old_sentences.SETBACK_NOTES):
+            kind = "setback"
+    elif kind == "call":
         text = "\n".join(line.removeprefix("> ") for line in text.split("\n"))
-    return ConversationEntry(f"output-{part.id}", unix_ms(part.at), part.kind, text)
+    return ConversationEntry(f"output-{part.id}", unix_ms(part.at), kind, text)
 
 
 @lru_cache(maxsize=2 * ENTRIES_SHOWN)

@@ -31,12 +31,16 @@ PULL_REQUESTS_COMMAND = "claudebench work --pull-requests"
 
 
 class ForgeLink(NamedTuple):
-    """An issue or a pull request. `url` is safe as a link's target, or ''. `facts` are such as `CI passed`."""
+    """An issue or a pull request. `url` is safe as a link's target, or ''. `facts` are such as `CI passed`.
+
+    `ci` is the state that the first fact describes, for an open pull request.
+    """
 
     kind: str
     name: str
     url: str
     facts: list[str]
+    ci: CiState | None = None
 
     def describe(self) -> str:
         """Return one line for a terminal."""
@@ -64,7 +68,8 @@ def link_pull_request(record: PullRequestRecord) -> ForgeLink:
         facts.append(record.reason)
     unopened = "not opened yet" if record.is_active else "never opened"
     name = f"#{record.number}" if record.number else unopened
-    return ForgeLink("pull request", name, _safe_url(record.url), facts)
+    ci = record.ci if record.state is PullRequestState.OPEN else None
+    return ForgeLink("pull request", name, _safe_url(record.url), facts, ci)
 
 
 def _safe_url(url: str) -> str:
@@ -77,11 +82,22 @@ def forge_lock_name(purpose: str, *subjects: str) -> str:
     return "-".join(["forge", purpose, *digests])
 
 
-async def describe_unattended(server: AsyncCommands, records: Sequence[PullRequestRecord]) -> str:
-    """Return a sentence if no worker looks after some of these pull requests, or else ''."""
+class UnattendedPulls(NamedTuple):
+    """The warning that no worker looks after some pull requests, and the command that starts one."""
+
+    problem: str
+    command: str
+
+    def describe(self) -> str:
+        """Return one line for a terminal."""
+        return f"{self.problem}; type: {self.command}"
+
+
+async def find_unattended(server: AsyncCommands, records: Sequence[PullRequestRecord]) -> UnattendedPulls | None:
+    """Return a warning if no worker looks after some of these pull requests."""
     active = {record.series: record for record in records if record.is_active and (record.number or record.is_ready)}
     if not active:
-        return ""
+        return None
     held = {lock.name for lock in (await server.lock.list()).locks}
     own_member = (await server.member.get_own()).member
     count = 0
@@ -91,10 +107,10 @@ async def describe_unattended(server: AsyncCommands, records: Sequence[PullReque
         if held.isdisjoint(locks):
             count += 1
     if not count:
-        return ""
+        return None
     subject = f"{count_noun(count, 'pull request')} {'is' if count == 1 else 'are'}"
     command = await _suggest_command(server, [record.task_id for record in active.values()])
-    return f"{subject} not looked after, so CI, reviews and merges go unnoticed; type: {command}"
+    return UnattendedPulls(f"{subject} not looked after, so CI, reviews and merges go unnoticed", command)
 
 
 async def _suggest_command(server: AsyncCommands, task_ids: Sequence[str]) -> str:

@@ -111,6 +111,8 @@ local function enter_state(c, state, reason)
   c.merge_problem = nil
   c.state = state
   c.reason = reason or ''
+  c.cause = nil
+  c.is_taken_over = false -- not nil, which marks the record of an older build
   c.is_repair = nil
   c.is_unaccepted = nil
   c.updated_ms = now_ms

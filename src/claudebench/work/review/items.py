@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from claudebench.client.records import old_sentences
 from claudebench.client.records.change import (
     ONLY_LINE_COMMENTS,
     ChangeRecord,
@@ -28,7 +29,7 @@ from claudebench.errors import count_noun
 from claudebench.work.forge.issues.records import find_issues
 from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import LANDED, TAKEN_OVER, TaskResult, read_metadata, read_result
+from claudebench.work.model import LANDED, TaskResult, read_metadata, read_result
 from claudebench.work.review.diff.parser import parse_diff
 from claudebench.work.review.status import (
     UNFINISHED,
@@ -330,9 +331,9 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the notes on why a change has its status."""
     if not item.task_status:
         yield "it belongs to no task"
-    is_sent_back = record.state is ChangeState.REJECTED and record.reason != TAKEN_OVER
+    is_sent_back = record.state is ChangeState.REJECTED and not record.is_taken_over
     if is_sent_back and item.is_for_pull_request:  # by CI, a reviewer or the user
-        cause = record.reason.partition(". ")[0]  # the rest instructs the agent
+        cause = record.cause or record.reason.partition(old_sentences.CAUSE_END)[0]
         yield f"it was sent back: {cause or ONLY_LINE_COMMENTS}"
     elif is_sent_back:
         yield f"your reason: {record.reason}" if record.reason else "you commented on its lines"
@@ -360,7 +361,7 @@ def _describe_place(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
 def _describe_findings(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the secrets and huge files that the task's question does not name, and the allowed ones."""
     for finding in record.findings:
-        if str(finding) not in item.detail:
+        if str(finding) not in item.detail:  # at worst, a finding is named twice
             yield f"stopped: {finding}"
     for finding in record.allowed:
         yield f"allowed in review: {finding}"

@@ -16,7 +16,7 @@ from claudebench.client.records.change import ChangeRecord, change_id_of
 from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
-from claudebench.work.forge.links import describe_unattended
+from claudebench.work.forge.links import find_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
@@ -233,7 +233,8 @@ async def _build_overview(client: Client, series: ReviewedSeries | None, items: 
     await add_forge_records(server, items)
     # A dropped change is not listed, but its pull request stays open until a worker closes it.
     pull_requests = await PullRequestRecords(server).list_active(writable=True)
-    overview.unattended = await describe_unattended(server, pull_requests) or UNSET
+    if unattended := await find_unattended(server, pull_requests):
+        overview.unattended = unattended.describe()
     if series and series.view.tips.landed:
         check = await series.landing.checks.find_pass(series.view.tips.landed)
         overview.check = "passed" if check and check.state == "passed" else "unchecked"

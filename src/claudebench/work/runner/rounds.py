@@ -34,7 +34,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
-from claudebench.work.progress import ProgressKind
+from claudebench.work.progress import LABELS, ProgressKind
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
 from claudebench.work.runner.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
@@ -311,7 +311,7 @@ class TaskRounds:
             state.failures = 0
             self._enter(RoundPhase.REPAIR, describe_findings(findings))
             raise AskUser(write_question(self._job.id, findings), is_private=True)
-        self._job.note(f"stopped: {findings[0]}")
+        self._job.note(f"stopped: {findings[0]}", is_setback=True)
         await self._fail_round(describe_findings(findings), str(findings[0]))
         return False
 
@@ -436,7 +436,8 @@ class TaskRounds:
         """Store a revision that has come back, so that review can show it."""
         details = await self._attempt.describe_work(snapshot, self._state.summary, self._state.author)
         details.check = verdict.check
-        self._job.note(f"{state.replace('_', ' ')}: {fit(self._job.mask(reason), REASON_BYTES_MAX)}")
+        kind = ProgressKind.CONFLICT if state is ChangeState.CONFLICT else ProgressKind.CHECK_FAILED
+        self._job.note(f"{LABELS[kind]}: {fit(self._job.mask(reason), REASON_BYTES_MAX)}", is_setback=True)
         self._job.log(verdict.check.output, "check")
         await self._attempt.update_change(state, reason=fit(reason, REASON_BYTES_MAX), details=details)
 

@@ -19,7 +19,7 @@ from claudebench.client.worker.outcome import log, show_log
 from claudebench.client.worker.stop_signals import stopped_by_signals
 from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
-from claudebench.work.forge.links import describe_unattended
+from claudebench.work.forge.links import find_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
@@ -406,8 +406,8 @@ async def _report_unattended(client: AsyncClient, emit: Emit) -> None:
     server = with_timeout(client, REPLY_WITHIN_S)
     with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
         records = await PullRequestRecords(server).list_active(writable=True)
-        if sentence := await describe_unattended(server, records):
-            emit(ProgressEvent(ProgressKind.UNATTENDED, sentence))
+        if unattended := await find_unattended(server, records):
+            emit(ProgressEvent(ProgressKind.UNATTENDED, unattended.describe()))
 
 
 async def _run_first_check(

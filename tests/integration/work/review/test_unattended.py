@@ -8,7 +8,7 @@ from tests.support.pages import read_page
 from tests.support.sample_pull_requests import SHOP, add_pull_request
 
 from claudebench.client.typed_calls import ForwardedCommands
-from claudebench.work.forge.links import describe_unattended, forge_lock_name
+from claudebench.work.forge.links import find_unattended, forge_lock_name
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ async def test_a_colleagues_worker_does_not_count(backlog: Backlog, shared: Serv
         records = await PullRequestRecords(ForwardedCommands(user.call)).list_active()
 
         await user.call("lock.acquire", name=forge_lock_name("pulls", SHOP.key, "sam"), instanceId="sams")
-        assert "not looked after" in await describe_unattended(ForwardedCommands(user.call), records)
+        assert await find_unattended(ForwardedCommands(user.call), records)
         assert "not looked after" in await read_page(user, "/review")
         await user.call("lock.acquire", name=forge_lock_name("pulls", SHOP.key, ""), instanceId="own")
-        assert not await describe_unattended(ForwardedCommands(user.call), records)
+        assert not await find_unattended(ForwardedCommands(user.call), records)

@@ -16,7 +16,9 @@ def agent(
     state: str = "working", *, guarded: bool = True, activity: str = "thinking", silent: bool = False
 ) -> AgentRow:
     """Return a session of Claude Code."""
-    return AgentRow(SessionInfo("shop", "claude-1", "claude-code", state, guarded, activity, 0, "", silent))  # type: ignore[arg-type]
+    session = SessionInfo("shop", "claude-1", "claude-code", state, guarded, activity, 0, "", silent)  # type: ignore[arg-type]
+    session.activity_kind = "thinking" if activity == "thinking" else "running"
+    return AgentRow(session)
 
 
 def attention(*, failed: int = 0, halted: tuple[str, ...] = (), agents: tuple[AgentRow, ...] = ()) -> Attention:

@@ -40,7 +40,7 @@ def test_each_claim_is_an_attempt_with_its_end() -> None:
     """An attempt lasts from the claim until the task is finished or released, and states why."""
     assert read_attempts(events()) == [
         Attempt("claude-1", 1000, 2000, "Released", "was silent for too long"),
-        Attempt("claude-1", 3000, 4000, "Failed", "2 tests failed"),
+        Attempt("claude-1", 3000, 4000, "Failed", "2 tests failed", has_failed=True),
         Attempt("codex-1", 6000),
     ]
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.agents.domains.hooks.model import ABORTS
-from claudebench.agents.domains.sessions.model import ASKS
+from claudebench.agents.domains.sessions.model import ACTIVITY_VERBS, ActivityKind
 from claudebench.agents.domains.sessions.store import Activity, Presence
 from claudebench.agents.guard.call_summary import mask_start, summarise_call
 from claudebench.agents.guard.facts.tools import PATH_FIELDS, folder_of, kind_of
@@ -43,14 +43,14 @@ LINE_MAX = 1_000  # characters of a command and its directory
 UNSENT_MAX = 20  # hooks of a session that are kept until the next write
 PATHS_MAX = 10  # of one call in the memory of a session
 _OWN_TOOL = re.compile(r"(?:mcp_+)?claudebench[_.]")  # each agent joins the names of server and tool in its own way
-_VERBS = {
+_TOOLS: dict[ActivityKind, set[str]] = {
     "reading": {"read", "read_file", "read_many_files", "view", "notebookread", "cat"},
-    "searching for": {"grep", "glob", "search", "search_file_content", "list", "ls", "list_directory"},
+    "searching": {"grep", "glob", "search", "search_file_content", "list", "ls", "list_directory"},
     "fetching": {"webfetch", "web_fetch", "fetch"},
-    "searching the web for": {"websearch", "web_search", "google_web_search"},
-    "running a subagent:": {"agent", "task", "spawn_agent"},
+    "web_search": {"websearch", "web_search", "google_web_search"},
+    "subagent": {"agent", "task", "spawn_agent"},
 }
-_VERB_OF = {tool: verb for verb, tools in _VERBS.items() for tool in tools}
+_KIND_OF = {tool: kind for kind, tools in _TOOLS.items() for tool in tools}
 _EXTERNAL = {"hook.file_changed", "hook.config_change", "hook.idle"}  # not caused by the model, which can be idle
 _QUESTION_TOOLS = {"AskUserQuestion", "request_user_input", "ask_user", "question"}
 _BETWEEN_CALLS = {"hook.session_start", "hook.user_prompt", "hook.stop"}  # sent while no call runs
@@ -221,13 +221,13 @@ def describe_activity(hooks: Sequence[ObservedHook], running: ToolCall | None = 
         if has_stopped or hook.command == "hook.session_start" or hook.params.get("event") in ABORTS:
             return Activity("idle", "waiting for the user", entries)
         if hook.command == "hook.user_prompt" or hook.is_denied:
-            return Activity("working", "thinking", entries)
+            return _working(None, entries)
         if is_own_tool(hook.params.get("tool")):
             continue
         if hook.command in _CALL_ENDS:
-            return Activity("working", _describe_tool(running) if running else "thinking", entries)
+            return _working(running, entries)
         if hook.command == "hook.pre_tool":
-            return Activity("working", _describe_tool(hook.call), entries)
+            return _working(hook.call, entries)
     return None
 
 
@@ -246,33 +246,38 @@ def _memory_entries(hook: ObservedHook) -> list[bytes]:
     return [_entry("file", path) for path in paths[:PATHS_MAX]]
 
 
-def _describe_tool(call: ToolCall) -> str:
-    """Describe a call in one line, such as `running pytest` or `editing app.py`, or quote its question to the user."""
+def _working(call: ToolCall | None, entries: list[bytes]) -> Activity:
+    """Return the activity during a call, such as `running pytest`, or between calls."""
+    kind: ActivityKind = "thinking"
+    subject = ""
+    if call:
+        kind, subject = _describe_tool(call)
+    verb = ACTIVITY_VERBS[kind]
+    size = ENTRY_MAX if kind == "asking" else ACTIVITY_MAX
+    subject = _shorten(subject, size - len(f"{verb} "))
+    return Activity("working", f"{verb} {subject}".rstrip(), entries, kind, subject)
+
+
+def _describe_tool(call: ToolCall) -> tuple[ActivityKind, str]:
+    """Return the kind of a call and its subject, such as a command, a file or a question to the user."""
     if call.tool in _QUESTION_TOOLS and isinstance(call.params, dict):
         questions = call.params.get("questions")
         if not isinstance(questions, list):
             questions = [call.params]
         text = " ".join(str(question.get("question", "")) for question in questions if isinstance(question, dict))
-        return _shorten(f"{ASKS}{mask_start(text)}", ENTRY_MAX)
+        return "asking", mask_start(text)
     summary = summarise_call(call)
     if "command" in summary:
-        text = f"running {summary['command']}"
-    elif summary.get("paths"):
-        text = f"editing {_relative(summary['paths'][0], call.cwd)}"
-    else:
-        text = _describe_other(call)
-    return _shorten(text)
-
-
-def _describe_other(call: ToolCall) -> str:
-    """Describe a call that is neither a command nor an edit, such as `reading app.py` or `using some_tool`."""
+        return "running", str(summary["command"])
+    if summary.get("paths"):
+        return "editing", _relative(summary["paths"][0], call.cwd)
     name = call.tool.rpartition("__")[2]  # without a prefix such as `mcp__server__`
-    verb = _VERB_OF.get(name.lower())
-    if not verb:
-        return f"using {mask_start(name)}"
+    kind = _KIND_OF.get(name.lower())
+    if not kind:
+        return "using", mask_start(name)
     params = call.params if isinstance(call.params, dict) else {}
     value = next((params[field] for field in _OBJECT_FIELDS if isinstance(params.get(field), str)), "")
-    return f"{verb} {_relative(mask_start(value), call.cwd)}"
+    return kind, _relative(mask_start(value), call.cwd)
 
 
 def _entry(kind: str, text: str) -> bytes:
@@ -280,7 +285,7 @@ def _entry(kind: str, text: str) -> bytes:
     return _encode({"kind": kind, "text": text[:ENTRY_MAX]})[1:-1]
 
 
-def _shorten(text: str, size: int = ACTIVITY_MAX) -> str:
+def _shorten(text: str, size: int) -> str:
     """Return the start of a text as one line."""
     line = " ".join(text[: 4 * size].split())
     return line if len(line) <= size else f"{line[: size - 1]}…"

@@ -12,8 +12,22 @@ from claudebench.agents.domains.hooks.model import HookRequest
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.core.store.workspaces import AllWorkspaces
 
-ASKS = "asks you: "
-"""Begins the activity of a session that waits for its user to answer a question of its model."""
+ActivityKind = Literal[
+    "thinking", "asking", "running", "editing", "reading", "searching", "fetching", "web_search", "subagent", "using"
+]
+ACTIVITY_VERBS: dict[ActivityKind, str] = {
+    "thinking": "thinking",
+    "asking": "asks you:",  # its model waits for the user's answer
+    "running": "running",
+    "editing": "editing",
+    "reading": "reading",
+    "searching": "searching for",
+    "fetching": "fetching",
+    "web_search": "searching the web for",
+    "subagent": "running a subagent:",
+    "using": "using",
+}
+"""The words with which the activity of a working session begins. Its subject follows them."""
 # the start of a JSON string that can be cut off
 _TEXT_START = re.compile(r'"(?:[^"\\]|\\(?:[^u]|u[0-9a-f]{4}))*', re.IGNORECASE)
 
@@ -61,6 +75,8 @@ class SessionInfo(msgspec.Struct, rename="camel"):
     active_ms: int
     directory: str
     silent: bool
+    activity_kind: Annotated[ActivityKind, Meta(description="What it does while it works")] | UnsetType = UNSET
+    activity_subject: Annotated[str, Meta(description="The command, file or question")] | UnsetType = UNSET
     seen_ms: Annotated[int, Meta(description="Time since its last hook")] | UnsetType = UNSET
     waits_for: Annotated[str, Meta(description="A file that another session has")] | UnsetType = UNSET
     deadlock: (

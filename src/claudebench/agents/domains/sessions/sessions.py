@@ -15,6 +15,7 @@ from claudebench.agents.domains.sessions.store import SILENT_CALL_MS, SILENT_MS,
 from claudebench.agents.repository.checkouts import FileLocation
 from claudebench.base.identity import OWNER, member_of
 from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.client.records import old_sentences
 from claudebench.core.cluster.members import Members
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import COSTLY, UNLIMITED
@@ -146,7 +147,7 @@ def _memory_item(now_ms: int, entry: _MemoryEntry, *, is_delivered: bool = True)
 def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: str = "") -> model.SessionInfo:
     """Return a session from a row of the scripts `list` and `get`. Only a shared server has an `own_machine`."""
     instance, details_json, process, state, activity, since_ms, seen_ms, calling, ended_ms, *work = row
-    plan, awaited, n, text, deadlock = work
+    plan, awaited, n, text, deadlock, kind, subject = work
     details = _decode_details(details_json or b"{}")
     name = instance.decode()
     shown: Literal["working", "idle", "ended"]
@@ -159,6 +160,10 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
     machine = ""
     if own_machine and (details.machine or process):  # only sessions on the server's machine have a process
         machine = details.machine or own_machine
+    old_question = old_sentences.QUESTION_ACTIVITY.encode()
+    if not kind and activity.startswith(old_question):
+        kind = b"asking"
+        subject = activity.removeprefix(old_question)
     silent_after_ms = SILENT_CALL_MS if calling == b"1" else SILENT_MS
     return model.SessionInfo(
         workspace=workspace,
@@ -168,6 +173,8 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
         # Only hooks set `state`. A client that is no coding agent needs no guard.
         guarded=bool(state) or not (process or details.agent in KNOWN_AGENTS),
         activity=shown if ended_ms else activity.decode() or shown,
+        activity_kind=UNSET if ended_ms else kind.decode() or UNSET,
+        activity_subject=UNSET if ended_ms else subject.decode() or UNSET,
         active_ms=_age_ms(now_ms, ended_ms or since_ms or now_ms),
         directory=details.directory,
         silent=bool(shown == "working" and seen_ms and _age_ms(now_ms, seen_ms) >= silent_after_ms),

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from claudebench.agents.domains.sessions.model import ActivityKind
     from claudebench.core.store.connection import Connection
 
 OPEN = LuaScript(__package__, "open", is_confirmed=False)
@@ -87,6 +88,8 @@ class Activity(NamedTuple):
     state: Literal["working", "idle"]
     text: str
     entries: list[bytes]
+    kind: ActivityKind | Literal[""] = ""
+    subject: str = ""
 
 
 class SessionCounts(NamedTuple):
@@ -177,10 +180,11 @@ class SessionStore:
 
         Only hooks pass `presence`, which marks the session as active. Without `activity`, the stored one remains.
         """
-        state, text, entries = activity or ("", "", ())
+        state, text, entries, kind, subject = activity or ("", "", (), "", "")
+        doing = (state, text, kind, subject)
         active = (int(presence.is_calling), *presence.workplace) if presence else ("", "", "")
         return self.connection.run(
-            OBSERVE, session.workspace, self.given_ms(), session.instance_id, state, text, *active, *entries
+            OBSERVE, session.workspace, self.given_ms(), session.instance_id, *doing, *active, *entries
         )
 
     async def find_worker_task(self, workspace: str, instance: str, named: str = "") -> str:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import msgspec
 
+from claudebench.core.rpc.empty_request import IGNORED
 from claudebench.errors import NotFound, nearest
 from claudebench.server.dashboard.page import PageContent
 
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest
 
 Schema = dict[str, Any]
-IGNORED = "Ignored"  # a field whose description starts with this word is left out of the form
 LONG_TEXT = 500  # a field that accepts this many characters gets a text area
 
 DEFAULT = "task.create"
@@ -61,7 +61,7 @@ def form_fields(schema: Schema) -> list[FormField]:
     fields = [
         _field(name, _resolve(property_, definitions), name in required)
         for name, property_ in request.get("properties", {}).items()
-        if not property_.get("description", "").startswith(IGNORED)
+        if property_.get("description") != IGNORED.description
     ]
     return sorted(fields, key=lambda field: not field.is_required)
 

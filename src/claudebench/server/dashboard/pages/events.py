@@ -67,6 +67,7 @@ class EventText(NamedTuple):
     words: str
     code: str = ""
     detail: str = ""
+    is_denial: bool = False
 
 
 def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventText:
@@ -111,9 +112,9 @@ def _describe_decision(call: HookDecided) -> EventText:
     """Describe the guard's decision on a tool call. `would_be` is a decision that was recorded but not enforced."""
     paths = " ".join(path.removeprefix(f"{call.cwd}/") for path in call.paths or ())
     what = describe_value(call.command or f"{call.tool} {paths or describe_input(call.input or '')}")
-    return EventText(
-        WOULD_BE[call.would_be] if call.would_be else DECISIONS[call.decision], what, describe_value(call.reason or "")
-    )
+    words = WOULD_BE[call.would_be] if call.would_be else DECISIONS[call.decision]
+    is_denial = call.decision == "deny" and not call.would_be
+    return EventText(words, what, describe_value(call.reason or ""), is_denial)
 
 
 def _describe_first_field(payload: dict[str, Any], names: tuple[str, ...]) -> str:
@@ -246,7 +247,7 @@ class EventRow(NamedTuple):
     @property
     def type_class(self) -> str:
         """The CSS class of its type: failures are red, and questions have the accent colour."""
-        if self.event.type in FAILURES or self.text.words == "Denied":
+        if self.event.type in FAILURES or self.text.is_denial:
             return "is-danger"
         return "is-accent" if self.event.type == "approval.requested" else "second"
 

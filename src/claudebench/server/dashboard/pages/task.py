@@ -145,6 +145,7 @@ class Attempt:
     end_ms: int = 0
     outcome: str = ""
     reason: str = ""
+    has_failed: bool = False
 
 
 class TaskPath(NamedTuple):
@@ -182,9 +183,10 @@ def read_attempts(events: Sequence[Event]) -> list[Attempt]:
             last = attempts[-1]
             data = event.data
             last.end_ms = unix_ms(event.time)
-            has_failed = event.type == "task.failed" or "error" in data
-            last.outcome = "Failed" if has_failed and event.type == "task.released" else OUTCOMES[event.type]
-            last.reason = describe_value(data["error"]) if has_failed else REASONS.get(data.get("reason", ""), "")
+            has_error = event.type == "task.failed" or "error" in data
+            last.has_failed = has_error and event.type in {"task.failed", "task.released"}
+            last.outcome = OUTCOMES["task.failed" if last.has_failed else event.type]
+            last.reason = describe_value(data["error"]) if has_error else REASONS.get(data.get("reason", ""), "")
     return attempts
 
 
@@ -452,7 +454,7 @@ def _read_spans(
     for attempt in attempts:
         end_ms = attempt.end_ms or page.now_ms
         work = AttemptSpan("working", attempt.begin_ms, end_ms)
-        if attempt.outcome == "Failed":
+        if attempt.has_failed:
             # The state `denied` is used only for its red mark.
             spans.append([work, AttemptSpan("denied", end_ms, end_ms)])
         elif not attempt.end_ms and holder and holder.session.silent and holder.session.seen_ms:

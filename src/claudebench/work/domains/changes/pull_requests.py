@@ -194,6 +194,7 @@ def _mask_feedback(feedback: PullRequestFeedback) -> PullRequestFeedback:
     return replace(
         feedback,
         reason=fit(masked(feedback.reason), FEEDBACK_BYTES_MAX).strip() or ONLY_LINE_COMMENTS,
+        cause=masked(feedback.cause[:FEEDBACK_BYTES_MAX])[:MESSAGE_MAX],
         output=fit(masked(feedback.output), FEEDBACK_BYTES_MAX, keep_end=True),
         comments=[mask_comment(comment) for comment in feedback.comments],
     )

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from claudebench.base.secrets.redaction import masked
+from claudebench.client.records import old_sentences
 from claudebench.client.records.change import (
     LINE_COMMENT_CODE_MAX,
     LINE_COMMENT_TEXT_MAX,
@@ -112,6 +113,7 @@ class PackedDecision(msgspec.Struct):
     landed: PackedOutcome | None
     digest: str | None
     comments: list[LineComment] = []
+    text: str = ""  # the overall comment as the user wrote it
 
 
 class MergeQueueFigures(NamedTuple):
@@ -185,7 +187,9 @@ class ChangeStore:
     async def reject(self, origin: Origin, request: model.ChangeRejectRequest, by: str) -> Change[ChangeRecord]:
         decision = _pack_decision(request, by)
         decision.comments = [mask_comment(comment) for comment in request.comments]
-        if not decision.reason.strip():
+        if decision.reason.strip():
+            decision.text = decision.reason
+        else:
             decision.reason = ONLY_LINE_COMMENTS
         position, record, comments = await self.connection.change(REJECT, origin, _pack(decision))
         return Change(position.decode(), _read_record(record, comments=comments))
@@ -273,12 +277,13 @@ def _read_series(packed: bytes) -> SeriesRecord:
     return SeriesRecord(**{name: stored[name] for name in SeriesRecord.__struct_fields__ if name in stored})
 
 
-def _read_record(
+def _read_record(  # noqa: PLR0917 - the members of a script's reply
     packed: bytes,
     details: bytes | None = None,
     comments: bytes | None = None,
     output: bytes | None = None,
     diff: bytes | None = None,
+    text: bytes | None = None,
 ) -> ChangeRecord:
     """Decode a stored change, without the fields that only scripts use (see work/ledger/changes.lua)."""
     stored = msgspec.msgpack.decode(packed)
@@ -287,6 +292,10 @@ def _read_record(
     record.findings = msgspec.convert(record.findings, list[ScreeningFinding])
     record.allowed = msgspec.convert(record.allowed, list[ScreeningFinding])
     record.updated_at = iso(stored["updated_ms"])
+    if "is_taken_over" not in stored:
+        record.is_taken_over = record.state is ChangeState.REJECTED and record.reason == old_sentences.TAKEOVER_REASON
+    if text is not None:
+        record.review_text = text.decode()
     if comments:
         record.review_comments = msgspec.msgpack.decode(comments, type=list[LineComment])
     if output:

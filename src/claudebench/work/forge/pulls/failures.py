@@ -26,9 +26,10 @@ HEADING_BYTES_MAX = 300
 TRIGGER = re.compile(r" \((push|pull_request)\)$")  # Gitea appends it to a job's name
 CI_KEY_PREFIX = "ci/"
 FEEDBACK_AUTHOR = "claudebench"  # as in work/domains/changes/scripts/deliver_feedback.lua
-CI_FAILED = """\
-CI has failed on your pull request. Find the cause in the quoted output, and repair it. Do not weaken tests or CI \
-settings for that. If your change is not the cause, change no file, and explain that in your summary."""
+CI_FAILED = "CI has failed on your pull request"
+REPAIR_CI = """\
+Find the cause in the quoted output, and repair it. Do not weaken tests or CI settings for that. If your change is not \
+the cause, change no file, and explain that in your summary."""
 
 
 def ci_key(head: str) -> str:
@@ -62,17 +63,26 @@ async def describe_failed_jobs(
         if index < LOGS_SHOWN:
             log = await forge.read_log_tail(job) or f"{job.summary}\nIts log is not available.".strip()
             sections.append(fit(mask(CONTROL_CHARACTER.sub("", log)), log_bytes_max, keep_end=True))
-    return PullRequestFeedback(kind="ci", keys=[ci_key(head)], head=head, reason=CI_FAILED, output="\n".join(sections))
+    return PullRequestFeedback(
+        kind="ci",
+        keys=[ci_key(head)],
+        head=head,
+        cause=CI_FAILED,
+        reason=f"{CI_FAILED}. {REPAIR_CI}",
+        output="\n".join(sections),
+    )
 
 
 def describe_verdict(verdict: BranchVerdict, target: str) -> PullRequestFeedback:
     """Return the feedback about a branch that conflicts with the branch `target`, or fails the check on top of it."""
     problem = "conflicts with it" if verdict.kind == "conflict" else f"fails `{verdict.check.command}` on top of it"
+    cause = f"The branch {target} has moved, and your change now {problem}"
     return PullRequestFeedback(
         kind="conflict",
         keys=[f"target/{verdict.head[:12]}/{verdict.target[:12]}"],
         head=verdict.head,
-        reason=f"The branch {target} has moved, and your change now {problem}. Make both work together.",
+        cause=cause,
+        reason=f"{cause}. Make both work together.",
         output=verdict.check.output,
     )
 
@@ -84,6 +94,7 @@ def combine_feedback(parts: Sequence[PullRequestFeedback]) -> PullRequestFeedbac
         kind=leading.kind,
         head=leading.head,
         keys=[key for part in parts for key in part.keys],
+        cause=parts[0].cause,
         reason="\n\n".join(part.reason for part in parts),
         output="\n\n".join(part.output for part in parts if part.output),
         comments=[comment for part in parts for comment in part.comments],

@@ -39,10 +39,8 @@ COURTESY = re.compile(
 ADDRESS = re.compile(r"(?:cc:? )?@\w", re.IGNORECASE)  # as in `@ada, what do you think?`
 MENTION = re.compile(r"@([-.\w]*\w)")
 BOT_COMMAND = re.compile(r"/[-a-z]+(?: \S+)?", re.IGNORECASE)  # such as `/retest`
-INTRODUCTION = (
-    "Your pull request has new comments from the project's maintainers. "
-    "Make the changes that they ask for. If they ask for none, change no file."
-)
+NEW_REMARKS = "Your pull request has new comments from the project's maintainers"
+INTRODUCTION = f"{NEW_REMARKS}. Make the changes that they ask for. If they ask for none, change no file."
 APPROVED = "The pull request is approved, and any change needs a new approval."
 NO_REASON = "I request changes. (The review gives no reason. If no other comment does, ask for one in your reply.)"
 
@@ -102,6 +100,7 @@ def describe_remarks(remarks: Sequence[ReviewRemark], *, has_approval: bool) -> 
     return PullRequestFeedback(
         kind="review",
         keys=[remark.key for remark in remarks],
+        cause=NEW_REMARKS,
         reason="\n\n".join([introduction, *texts]),
         comments=[_to_line_comment(remark.place, str(remark)) for remark in remarks if remark.place],
         has_remarks=True,

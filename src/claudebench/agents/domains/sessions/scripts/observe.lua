@@ -3,13 +3,13 @@
 -- flags  allow-oom
 -- uses  clock agent_sessions
 -- KEYS  inst session recent alive memory
--- ARGV  given_ms instance state activity is_calling repository checkout ...
+-- ARGV  given_ms instance state activity kind subject is_calling repository checkout ...
 -- `state` is working, idle or '' (unchanged). `is_calling` is 1 while a tool call runs, '' without a hook. Further
 -- arguments are entries for the memory, as the members of a JSON object without its time; an older entry that is equal
 -- is replaced.
 -- Returns 1, or 0 if the session has ended.
 if redis.call('EXISTS', k_session(instance)) == 0 then return 0 end
-for at = 8, #ARGV do
+for at = 10, #ARGV do
   local ending = ARGV[at] .. '}'
   for _, entry in ipairs(redis.call('LRANGE', k_memory(instance), 0, -1)) do
     if string.sub(entry, 0 - #ending) == ending then redis.call('LREM', k_memory(instance), 1, entry) end
@@ -19,7 +19,8 @@ end
 
 local old_state, old_activity = unpack(redis.call('HMGET', k_session(instance), 'state', 'activity'))
 if state ~= '' and (old_state ~= state or old_activity ~= activity) then
-  redis.call('HSET', k_session(instance), 'state', state, 'activity', activity, 'since', now_ms)
+  redis.call('HSET', k_session(instance), 'state', state, 'activity', activity, 'doing', kind, 'subject', subject,
+    'since', now_ms)
 end
 if state ~= '' then redis.call('ZADD', k_recent, 'XX', now_ms, instance) end
 local timeout_ms = redis.call('HGET', k_inst(instance), 'deadAfterMs')

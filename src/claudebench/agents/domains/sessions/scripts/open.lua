@@ -84,7 +84,7 @@ end
 if is_registered and roles ~= ',,' then redis.call('HSET', k_inst(instance), 'roles', roles) end
 if is_registered then return {'', instance} end
 local runs = redis.call('HINCRBY', k_session(instance), 'runs', 1)
-redis.call('HDEL', k_session(instance), 'ended', 'state', 'activity')
+redis.call('HDEL', k_session(instance), 'ended', 'state', 'activity', 'doing', 'subject')
 redis.call('HSET', k_session(instance), 'since', now_ms, 'started', now_ms)
 redis.call('HSET', k_inst(instance), 'doc', doc, 'roles', roles, 'capacity', 10, 'deadAfterMs', timeout_ms,
   'beatingMs', timeout_ms, 'incarnation', runs, 'bootId', runs)

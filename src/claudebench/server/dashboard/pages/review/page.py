@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from claudebench.base.agent_choice import AGENT_ALIASES, split_agent
+from claudebench.client.records import old_sentences
 from claudebench.client.records.change import (
     LINE_COMMENT_CODE_MAX,
     LINE_COMMENT_TEXT_MAX,
-    ONLY_LINE_COMMENTS,
     SeriesRecord,
     saved_branch_name,
 )
@@ -27,7 +27,7 @@ from claudebench.server.dashboard.pages.review.entries import (
     requested_workspace,
     review_url,
 )
-from claudebench.work.forge.links import describe_unattended
+from claudebench.work.forge.links import find_unattended
 from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_by_heading
 from claudebench.work.review.status import ChangeStatus
 
@@ -37,9 +37,9 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pages.review.entries import ReviewEntry
     from claudebench.work.domains.backlog.explanation import TaskExplanation
+    from claudebench.work.forge.links import UnattendedPulls
 
 ENTRIES_SHOWN = 200  # under each heading, because an open page is requested again after every event
-REJECTION_PREFIX = "The change was rejected in review: "  # of the comment that reject.lua adds to the task
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,17 +173,17 @@ async def _read_issue_text(page: PageRequest, entry: ReviewEntry) -> UnapprovedT
     return text
 
 
-async def _list_unattended(page: PageRequest, entries: list[ReviewEntry]) -> dict[str, str]:
-    """Return a sentence for each workspace whose pull requests have no worker."""
+async def _list_unattended(page: PageRequest, entries: list[ReviewEntry]) -> dict[str, UnattendedPulls]:
+    """Return the pull requests that have no worker, by workspace."""
     by_workspace = defaultdict(list)
     for entry in entries:
         if entry.item.pull_request:
             by_workspace[entry.workspace].append(entry.item.pull_request)
-    sentences = {}
+    unattended = {}
     for workspace, records in by_workspace.items():
-        if sentence := await describe_unattended(page.reader(workspace), records):
-            sentences[workspace] = sentence
-    return sentences
+        if pulls := await find_unattended(page.reader(workspace), records):
+            unattended[workspace] = pulls
+    return unattended
 
 
 def _find_next_url(page: PageRequest, current: ReviewEntry, entries: list[ReviewEntry]) -> str:
@@ -210,12 +210,15 @@ def _list_dependants(entry: ReviewEntry, entries: list[ReviewEntry]) -> list[str
 
 
 def _find_rejection(entry: ReviewEntry) -> str:
-    # The record loses its reason as soon as an agent begins the revision. An agent cannot forge an instruction.
-    if entry.task and entry.record.rejected_revision:
-        for comment in reversed(entry.task.comments or []):
-            if comment.is_instruction and comment.text.startswith(REJECTION_PREFIX):
-                reason = comment.text.removeprefix(REJECTION_PREFIX)
-                return "" if reason == ONLY_LINE_COMMENTS else reason
+    if not entry.task or not entry.record.rejected_revision:
+        return ""
+    if entry.record.review_text is not None:
+        return entry.record.review_text
+    prefix = f"{old_sentences.REJECTION_START}: "
+    for comment in reversed(entry.task.comments or []):
+        if comment.cause and comment.text.startswith(prefix):
+            reason = comment.text.removeprefix(prefix)
+            return "" if reason == old_sentences.ONLY_LINE_COMMENTS else reason
     return ""
 
 

@@ -37,10 +37,8 @@ local function write_rejection(c, feedback)
   local surplus = {}
   while exceeds_comment_limits(comments) do table.insert(surplus, 1, table.remove(comments)) end
   local instruction = feedback.reason .. describe_comments(surplus)
-  return {
-    by = 'claudebench', reason = summary, instruction = instruction, comments = comments,
-    has_remarks = feedback.hasRemarks,
-  }
+  return {by = 'claudebench', reason = summary, cause = feedback.cause, instruction = instruction, text = instruction,
+    comments = comments, has_remarks = feedback.hasRemarks}
 end
 
 local function has_changed_nothing(t)

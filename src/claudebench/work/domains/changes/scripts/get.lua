@@ -3,7 +3,7 @@
 -- uses  change_records status_facts refuse
 -- KEYS  changedetails
 -- ARGV  given_ms id with_diff revision
--- `revision` is 0 for the latest details. Returns {record, details, comments, CI log, diff}.
+-- `revision` is 0 for the latest details. Returns {record, details, comments, CI log, diff, overall comment}.
 local c = find_change(id)
 if not c then return refuse_unknown(id) end
 correct_progress(c)
@@ -20,4 +20,4 @@ if revision ~= '0' and not details then
   return refuse(NOT_FOUND, 'revision ' .. revision .. ' of ' .. id .. ' has not landed, or is no longer kept')
 end
 local diff = with_diff == '1' and redis.call('HGET', key, 'diff' .. suffix)
-return {cmsgpack.pack(c), details, comments, output, diff}
+return {cmsgpack.pack(c), details, comments, output, diff, redis.call('HGET', key, 'text')}

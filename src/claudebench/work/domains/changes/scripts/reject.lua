@@ -31,7 +31,8 @@ if is_repeated and not finished(t) and not t.options.is_asking then
   return {last_position(), cmsgpack.pack(c), packed_comments}
 end
 c.last_rejection = rejection
-reject_change(c, t, {by = decision.by, reason = decision.reason, instruction = decision.reason, comments = comments})
+reject_change(c, t, {by = decision.by, reason = decision.reason, instruction = decision.reason, text = decision.text,
+  comments = comments})
 reset_rounds(t)
 if t.options.is_asking and not is_taken_over(t) then resume_asking_task(t) end
 return {emit_change(c, 'rejected', c.revision), cmsgpack.pack(c), packed_comments}

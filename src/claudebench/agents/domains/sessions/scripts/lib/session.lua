@@ -154,13 +154,16 @@ end
 
 -- What an agent session does now.
 -- Defines session_row(i) -> {i, details, process, state, activity, since, seen, calling, ended, plan, awaited, n, text,
--- deadlock}. Missing values are ''. `seen` is the ms of its last hook, `calling` is 1 if a tool call ran then,
+-- deadlock, kind of activity, its subject}.
+-- Missing values are ''. `seen` is the ms of its last hook, `calling` is 1 if a tool call ran then,
 -- `awaited` is a file that another session has. The text of its task n can be cut off. `deadlock` is the result of
 -- find_deadlock if i has to hand over a file, else empty. The task can be that for which a worker runs the session.
 local function session_row(i)
   local incarnation, offline_ms, plan = unpack(redis.call('HMGET', k_inst(i), 'incarnation', 'offline', 'plan'))
   local row = redis.call('HMGET', k_session(i), 'details', 'process', 'state', 'activity', 'since', 'seen', 'calling',
-    'ended')
+    'ended', 'doing', 'subject')
+  local subject = table.remove(row) or ''
+  local kind = table.remove(row) or ''
   local ended_ms = table.remove(row) or '0'
   if incarnation then ended_ms = offline_ms or '' end -- a registered session has ended only if it is offline
   for at = 1, #row do row[at] = row[at] or '' end
@@ -173,5 +176,7 @@ local function session_row(i)
   local deadlock = awaited ~= '' and find_deadlock(i) or {}
   local must_give_way = deadlock[1] and deadlock[1][1] == i
   row[#row + 1] = must_give_way and deadlock or {}
+  row[#row + 1] = kind
+  row[#row + 1] = subject
   return row
 end

@@ -27,6 +27,7 @@ end
 
 -- Rejects the latest revision of task t's change, and reopens the task. The caller appends the event.
 -- `rejection` has `by`, the `reason` that review shows, the `instruction` for the agent, and all line `comments`.
+-- Its `text` is the overall comment, and feedback on a pull request also has a `cause`.
 -- With `has_remarks`, the instruction has comments of a pull request's reviewers.
 local function reject_change(c, t, rejection)
   if not awaits_revision(c) then redis.call('HDEL', k_changedetails(c.id), 'output') end
@@ -34,9 +35,12 @@ local function reject_change(c, t, rejection)
   c.rejections = c.rejections + 1
   c.repairs = 0
   enter_state(c, 'rejected', rejection.reason)
+  c.cause = rejection.cause
   save_change(c)
   redis.call('HSET', k_changedetails(c.id), 'comments', cmsgpack.pack(rejection.comments))
   local text = cjson.encode('The change was rejected in review: ' .. rejection.instruction)
-  add_instruction(t, rejection.by, text, rejection.has_remarks and 'remarks' or 'rejection')
+  local _, number = add_instruction(t, rejection.by, text, rejection.has_remarks and 'remarks' or 'rejection')
+  -- Review shows the text as the user's own, so a colleague's text stays a mere comment.
+  if number then redis.call('HSET', k_changedetails(c.id), 'text', rejection.text) end
   send_back(t, 'change rejected')
 end
