@@ -29,7 +29,7 @@ async def test_a_run_reports_its_files_and_rounds(backlog: Backlog) -> None:
     parts = (await backlog.client.call("task.output", id="t-1", parts=True))["parts"]
     texts = {kind: "".join(part["text"] for part in parts if part["kind"] == kind) for kind in ("note", "check", "log")}
     assert parts[0]["kind"] == "setup"
-    assert "check failed" in texts["note"]
+    assert "check failed" in texts["setback"]
     assert "bad is there" in texts["check"]
     assert texts["log"] == "fixed\n"
     (notice,) = (await backlog.client.call("event.list", types=["change.run_ended"]))["events"]

@@ -6,7 +6,7 @@ import inspect
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, get_type_hints
+from typing import Any, Concatenate, Generic, TypeVar, get_type_hints
 
 import msgspec
 
@@ -15,6 +15,9 @@ from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Policy
 
 HandlerFunction = Callable[..., Awaitable[Any]]
+RequestT = TypeVar("RequestT")
+ResultT = TypeVar("ResultT")
+ResultT_co = TypeVar("ResultT_co", covariant=True)
 DEFAULT_TRANSPORTS = frozenset({"jsonrpc", "http"})
 BATCH_MAX = 1_000  # requests in a JSON-RPC batch
 HOOK_TRANSPORTS = DEFAULT_TRANSPORTS | {"hooks"}
@@ -71,6 +74,12 @@ class CommandSpec:
         return http_path(self.name)
 
 
+class TypedCommand(CommandSpec, Generic[RequestT, ResultT_co]):
+    """A command whose request and result mypy knows, for code that calls it inside the server."""
+
+    __slots__ = ()
+
+
 def http_path(name: str) -> str:
     """Return the path of a command over plain HTTP: `/task/create` for `task.create`."""
     return "/" + name.replace(".", "/")
@@ -89,7 +98,7 @@ def handler(
     batch_max: int = BATCH_MAX,
     title: str = "",
     idempotent: bool = False,
-) -> Callable[[HandlerFunction], CommandSpec]:
+) -> Callable[[Callable[Concatenate[RequestT, ...], Awaitable[ResultT]]], TypedCommand[RequestT, ResultT]]:
     """Declare an async function as the command `name`.
 
     The first parameter of the function is the request. Each further parameter receives the service of its type: a
@@ -117,9 +126,9 @@ def handler(
         TypeError: the name, a transport or an annotation is invalid.
     """
 
-    def declare(function: HandlerFunction) -> CommandSpec:
+    def declare(function: HandlerFunction) -> TypedCommand[RequestT, ResultT]:
         request, output, dependencies = _read_types(name, function)
-        command = CommandSpec(
+        command: TypedCommand[RequestT, ResultT] = TypedCommand(
             name=name,
             function=function,
             input=request,

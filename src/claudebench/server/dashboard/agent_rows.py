@@ -8,7 +8,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import UNSET
 
-from claudebench.agents.domains.sessions.model import ACTIVITY_VERBS
+from claudebench.agents.domains.approvals import approvals as approval_commands
+from claudebench.agents.domains.approvals.model import ListRequest
+from claudebench.agents.domains.sessions import sessions as session_commands
+from claudebench.agents.domains.sessions.model import ACTIVITY_VERBS, ListSessions
 from claudebench.base.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
@@ -147,7 +150,10 @@ async def read_agents_and_questions(page: PageRequest) -> tuple[list[AgentRow], 
 
     Each subagent is below its session, and ended sessions are last. People in a terminal without a task are left out.
     """
-    listed, asked = await asyncio.gather(page.read_all("session.list", limit=LIMIT), page.read_all("approval.list"))
+    listed, asked = await asyncio.gather(
+        page.read(session_commands.list_, ListSessions(all_workspaces=page.covers_all, limit=LIMIT)),
+        page.read(approval_commands.list_, ListRequest(all_workspaces=page.covers_all)),
+    )
     questions = {(question.workspace, question.instance_id): question for question in reversed(asked.questions)}
     rows = [AgentRow(session, questions.get((session.workspace, session.instance_id))) for session in listed.sessions]
     return [row for row in rows if row.session.task or not row.is_person], asked.questions

@@ -9,10 +9,15 @@ from urllib.parse import quote
 
 import msgspec
 
+from claudebench.agents.domains.halts import halts as halt_commands
+from claudebench.agents.domains.usage import budgets as budget_commands
 from claudebench.base.identity import member_of
 from claudebench.base.machine.workspace import without_hash
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.errors import join_names
 from claudebench.server.dashboard.agent_rows import read_agents_and_questions
+from claudebench.work.domains.backlog import problems as problem_commands
+from claudebench.work.domains.backlog.problems import ListProblems
 from claudebench.work.review.status import ChangeStatus
 from claudebench.work.review.waiting import ChangeGroup, count_waiting, describe_waiting, waiting_by_workspace
 
@@ -187,9 +192,9 @@ async def read_attention(page: PageRequest) -> Attention:
     On a shared server, other members' tasks, pauses and halts are left out.
     """
     halted, budgets, problems, (agents, questions) = await asyncio.gather(
-        page.read("agent.list_halts"),
-        page.read("budget.get"),
-        page.read_all("problem.list", limit=FAILED_MAX),
+        page.read(halt_commands.list_halts, EmptyRequest()),
+        page.read(budget_commands.get_budgets, EmptyRequest()),
+        page.read(problem_commands.list_, ListProblems(all_workspaces=page.covers_all, limit=FAILED_MAX)),
         read_agents_and_questions(page),
     )
     member = page.identity.member

@@ -7,10 +7,13 @@ import json
 from contextlib import suppress
 from dataclasses import dataclass, field
 from time import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 from urllib.parse import urlencode
 
-from claudebench.agents.domains.undo.undo import UndoEvents
+from msgspec.structs import replace
+
+from claudebench.agents.domains.undo import undo as undo_commands
+from claudebench.agents.domains.undo.undo import ListSavedCalls, UndoEvents
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.core.log.masked_copies import mask_copy
 from claudebench.core.log.stream import EventLog
@@ -24,7 +27,11 @@ if TYPE_CHECKING:
     from claudebench.agents.undo.model import SavedCall
     from claudebench.base.identity import Identity, Role
     from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.core.domains.tasks.model import TaskHistoryRequest, TaskListRequest
+    from claudebench.core.rpc.command import RequestT, ResultT, TypedCommand
     from claudebench.server.app import App
+
+RecordQuery = TypeVar("RecordQuery", "TaskHistoryRequest", "TaskListRequest")
 
 
 class NavigationEntry(NamedTuple):
@@ -117,12 +124,20 @@ class PageRequest:
         query = urlencode({name: value for name, value in params.items() if str(value)})
         return f"{self.root}{path}{'?' if query else ''}{query}"
 
-    async def read(self, command: str, /, workspace: str = "", **params: Any) -> Any:
-        """Return the result of a command that changes nothing. Names of parameters are the same as in the API.
+    @property
+    def covers_all(self) -> bool:
+        """Whether the page covers all workspaces."""
+        return not self.workspace
+
+    async def read(self, command: TypedCommand[RequestT, ResultT], request: RequestT, workspace: str = "") -> ResultT:
+        """Return the result of a command that changes nothing, with the reader's rights and without secrets.
 
         Raises:
             ClaudeBenchError: the command failed.
         """
+        return cast("ResultT", await self._query(command.name, request, workspace))
+
+    async def _query(self, command: str, params: object, workspace: str) -> object:
         if not self.app.dispatcher.is_query(command):
             raise ValueError(f"{command} is not a query")
         # '' selects the caller's default workspace.
@@ -135,24 +150,14 @@ class PageRequest:
 
         async def call(command: str, /, **params: Any) -> Any:
             given = {name: value for name, value in params.items() if value is not None}
-            return json.loads(encode_json(await self.read(command, workspace, **given)))
+            return json.loads(encode_json(await self._query(command, given, workspace)))
 
         return ForwardedCommands(call)
 
-    async def read_all(self, command: str, **params: Any) -> Any:
-        """Return the result of a command with the parameter `allWorkspaces`, for the workspaces of the page.
-
-        `params` are the command's other parameters, under their API names.
-        """
-        return await self.read(command, allWorkspaces=not self.workspace, **params)
-
-    async def read_each(self, command: str, **params: Any) -> dict[str, Any]:
-        """Return the result of a command in each workspace of the page.
-
-        `params` are the command's parameters, under their API names.
-        """
+    async def read_each(self, command: TypedCommand[RequestT, ResultT], request: RequestT) -> dict[str, ResultT]:
+        """Return the result of a command in each workspace of the page."""
         names = await self.workspaces()
-        results = await asyncio.gather(*(self.read(command, name, **params) for name in names))
+        results = await asyncio.gather(*(self.read(command, request, name) for name in names))
         return dict(zip(names, results, strict=True))
 
     async def workspaces(self, beginning: str = "") -> list[str]:
@@ -168,17 +173,19 @@ class PageRequest:
         return await self.app.services[Workspaces].recently_changed(self.identity)
 
 
-async def read_record(page: PageRequest, command: str, workspace: str, **params: Any) -> Any:
+async def read_record(
+    page: PageRequest, command: TypedCommand[RecordQuery, ResultT], request: RecordQuery, workspace: str
+) -> ResultT | None:
     """Return the result of a query that accepts `after`, with all changes up to now.
 
     Returns None if the server has no SQL record, or the record does not answer or is further behind than WAIT_MS.
-    `params` are the query's other parameters, under their API names.
     """
     if page.app.services[RecordQueries].projector is None:
         return None
     position, _ = await page.app.services[EventLog].position(workspace)
     with suppress(TimedOut, Unavailable):
-        return await page.read(command, workspace, after=position, timeoutMs=WAIT_MS, **params)
+        return await page.read(command, replace(request, after=position, timeout_ms=WAIT_MS), workspace)
+    return None
 
 
 class SavedCallsSection(NamedTuple):
@@ -201,7 +208,7 @@ async def read_saved_calls(page: PageRequest, workspace: str, target: str) -> Sa
 
     async def read() -> tuple[list[SavedCall] | None, int]:
         with suppress(ClaudeBenchError):
-            return (await page.read("undo.list", workspace, target=target)).calls, page.now_ms
+            return (await page.read(undo_commands.list_, ListSavedCalls(target=target), workspace)).calls, page.now_ms
         return None, page.now_ms
 
     if not page.may("undo.list"):

@@ -9,10 +9,28 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec import UNSET
 
-from claudebench.agents.domains.activity.model import TIMELINE_MS
+from claudebench.agents.domains.activity import activity as activity_commands
+from claudebench.agents.domains.activity.model import TIMELINE_MS, TimelineRequest
+from claudebench.agents.domains.approvals import approvals as approval_commands
+from claudebench.agents.domains.approvals.model import ListRequest
+from claudebench.agents.domains.halts import halts as halt_commands
 from claudebench.agents.domains.hooks.hooks import HookDecided
-from claudebench.agents.domains.sessions.model import SessionInfo, SessionTask
+from claudebench.agents.domains.leases import leases as lease_commands
+from claudebench.agents.domains.leases.model import ListLeases
+from claudebench.agents.domains.sessions import sessions as session_commands
+from claudebench.agents.domains.sessions import todos as todo_commands
+from claudebench.agents.domains.sessions.model import GetSession, ListDenied, SessionInfo, SessionTask
+from claudebench.agents.domains.sessions.todos import TodoListRequest
+from claudebench.agents.domains.usage import usage as usage_commands
+from claudebench.agents.domains.usage.model import ListUsage
 from claudebench.agents.protocol.instructions import describe_delivery
+from claudebench.core.domains.events import events as event_commands
+from claudebench.core.domains.events.model import EventSearchRequest
+from claudebench.core.domains.instances import instances as instance_commands
+from claudebench.core.domains.instances.model import ListInstances
+from claudebench.core.domains.tasks import tasks as task_commands
+from claudebench.core.domains.tasks.model import TaskGetRequest, TaskListRequest
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.agent_rows import AgentRow, read_agents_and_questions
@@ -64,9 +82,14 @@ async def read_agents(page: PageRequest) -> PageContent:
     workspace = page.app.resolve_workspace(workspace, page.identity) if workspace else ""
     text = page.query.get("q", "").strip()
     (rows, _), workers, halts, leases = await asyncio.gather(
-        read_agents_and_questions(page), read_workers(page), page.read("agent.list_halts"), page.read_all("lease.list")
+        read_agents_and_questions(page),
+        read_workers(page),
+        page.read(halt_commands.list_halts, EmptyRequest()),
+        page.read(lease_commands.list_, ListLeases(all_workspaces=page.covers_all)),
     )
-    usage = await page.read_all("usage.list", by=["workspace", "session"])
+    usage = await page.read(
+        usage_commands.list_usage, ListUsage(all_workspaces=page.covers_all, by=["workspace", "session"])
+    )
     shown = [row for row in [*rows, *workers] if _matches(row, text, leases.leases)]
     # The halts that apply to all members or to the viewer.
     user_halts = [halt for halt in halts.halts if not halt.member or halt.member == page.identity.member]
@@ -85,7 +108,7 @@ async def read_agents(page: PageRequest) -> PageContent:
             lease for lease in leases.leases if (lease.workspace, lease.instance_id) == values["selected"]
         ]
         return PageContent("agent.html", instance, values | await read_agent(page, workspace, instance))
-    denied = await page.read("session.list_denied", limit=DENIED_MAX)
+    denied = await page.read(session_commands.list_denied, ListDenied(limit=DENIED_MAX))
     files = sorted(leases.leases, key=lambda lease: (lease.workspace, lease.path))
     others = {"leases": files[:FILES_MAX], "leases_total": len(leases.leases), "denied": denied.calls}
     return PageContent("agents.html", "Agents", values | others)
@@ -102,7 +125,7 @@ def _find_waiting(rows: Iterable[AgentRow]) -> dict[tuple[str, str], list[str]]:
 
 async def read_workers(page: PageRequest) -> list[AgentRow]:
     """Return the programs that registered themselves and are no sessions. Those that went offline are left out."""
-    replies = await page.read_each("instance.list", limit=WORKERS_MAX)
+    replies = await page.read_each(instance_commands.list_, ListInstances(limit=WORKERS_MAX))
     return await asyncio.gather(
         *(
             _read_worker(page, workspace, instance)
@@ -122,8 +145,11 @@ async def _read_worker(page: PageRequest, workspace: str, instance: Instance) ->
     """Return a worker's row, which shows it like an agent session with its current task."""
     task: Task | None = None
     if instance.held:
-        filters = {"assignedTo": instance.instance_id, "status": "in_progress"}
-        reply = await page.read("task.list", workspace, **filters, limit=1)
+        reply = await page.read(
+            task_commands.list_,
+            TaskListRequest(assigned_to=instance.instance_id, status="in_progress", limit=1),
+            workspace,
+        )
         task = reply.tasks[0] if reply.tasks else None
     activity = "working"
     if task and task.progress and task.progress.message:
@@ -199,16 +225,24 @@ async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[s
         NotFound: there is no such agent.
     """
     try:
-        details = await page.read("session.get", workspace, id=instance)
+        details = await page.read(session_commands.get, GetSession(id=instance), workspace)
     except NotFound:
         raise NotFound(f"There is no agent {instance} in {workspace}. Sessions are kept for 30 days.") from None
     timeline, questions, todos, calls = await asyncio.gather(
-        page.read("session.timeline", workspace, instanceId=instance),
-        page.read("approval.list", workspace),
-        page.read("todo.list", workspace),
-        page.read("event.search", workspace, actor=instance, types=["hook.decided"], limit=CALLS_MAX),
+        page.read(activity_commands.timeline, TimelineRequest(instance_id=instance), workspace),
+        page.read(approval_commands.list_, ListRequest(), workspace),
+        page.read(todo_commands.list_, TodoListRequest(), workspace),
+        page.read(
+            event_commands.search,
+            EventSearchRequest(actor=instance, types=["hook.decided"], limit=CALLS_MAX),
+            workspace,
+        ),
     )
-    task = await page.read("task.get", workspace, id=details.session.task.id) if details.session.task else None
+    task = (
+        await page.read(task_commands.get, TaskGetRequest(id=details.session.task.id), workspace)
+        if details.session.task
+        else None
+    )
     names = {session.instance_id: AgentRow(session).name for session in (details.session, *details.subagents)}
     question = next((question for question in questions.questions if question.instance_id == instance), None)
     return {

@@ -8,7 +8,12 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import msgspec
 
-from claudebench.core.rpc.empty_request import IGNORED
+from claudebench.core.domains.resilience import circuits as circuit_commands
+from claudebench.core.domains.resilience import limits as limit_commands
+from claudebench.core.domains.resilience.model import CircuitList, LimitList
+from claudebench.core.domains.system import system as system_commands
+from claudebench.core.domains.system.model import MetricsRequest
+from claudebench.core.rpc.empty_request import IGNORED, EmptyRequest
 from claudebench.errors import NotFound, nearest
 from claudebench.server.dashboard.page import PageContent
 
@@ -142,7 +147,9 @@ class CommandRow(NamedTuple):
 async def read_commands(page: PageRequest) -> PageContent:
     """Return the page `/commands` or `/commands/NAME`."""
     listed, metrics, circuits = await asyncio.gather(
-        page.read("command.list"), page.read("system.metrics"), page.read("circuit.list")
+        page.read(system_commands.discover, EmptyRequest()),
+        page.read(system_commands.metrics, MetricsRequest()),
+        page.read(circuit_commands.list_circuits, CircuitList()),
     )
     measured = {figures.command: figures for figures in metrics.commands if figures.calls}
     open_circuits = {circuit.circuit: circuit.state for circuit in circuits.circuits if circuit.state != "closed"}
@@ -169,7 +176,7 @@ async def read_commands(page: PageRequest) -> PageContent:
         "is_chosen": bool(name),
         "selected": selected,
         "letter": LETTERS[selected.info.pattern],
-        "limits": _describe_limits(await page.read("limit.list", command=selected.info.name)),
+        "limits": _describe_limits(await page.read(limit_commands.list_limits, LimitList(command=selected.info.name))),
         "fields": fields,
         "has_workspace": not any(field.name == "workspace" for field in fields),
         "names": await page.workspaces(),

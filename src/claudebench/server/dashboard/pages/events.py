@@ -15,9 +15,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from claudebench.agents.domains.activity import activity as activity_commands
+from claudebench.agents.domains.activity.model import ActivityRequest
 from claudebench.agents.domains.hooks.hooks import HookDecided
 from claudebench.base.machine.caller_name import describe_caller
 from claudebench.base.machine.workspace import is_workspace
+from claudebench.core.domains.events import events as event_commands
+from claudebench.core.domains.events.model import EventSearchRequest
+from claudebench.core.domains.tasks import tasks as task_commands
+from claudebench.core.domains.tasks.model import TaskGetRequest
 from claudebench.core.domains.traces.summary import trace_id_of
 from claudebench.core.log.event import APP_PREFIX
 from claudebench.core.log.kinds import DENIED_TEXT, KINDS
@@ -67,7 +73,6 @@ class EventText(NamedTuple):
     words: str
     code: str = ""
     detail: str = ""
-    is_denial: bool = False
 
 
 def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventText:
@@ -113,8 +118,14 @@ def _describe_decision(call: HookDecided) -> EventText:
     paths = " ".join(path.removeprefix(f"{call.cwd}/") for path in call.paths or ())
     what = describe_value(call.command or f"{call.tool} {paths or describe_input(call.input or '')}")
     words = WOULD_BE[call.would_be] if call.would_be else DECISIONS[call.decision]
-    is_denial = call.decision == "deny" and not call.would_be
-    return EventText(words, what, describe_value(call.reason or ""), is_denial)
+    return EventText(words, what, describe_value(call.reason or ""))
+
+
+def _is_denial(event: Event) -> bool:
+    if event.type != "hook.decided":
+        return False
+    call = msgspec.json.decode(event.payload, type=HookDecided)
+    return call.decision == "deny" and not call.would_be
 
 
 def _describe_first_field(payload: dict[str, Any], names: tuple[str, ...]) -> str:
@@ -166,9 +177,10 @@ class _WorkspaceLog:
     is_trimmed: bool = False  # the missing events were trimmed, not lost
     events: list[WorkspaceEvent] = field(default_factory=list)
 
-    async def read(self, page: PageRequest, filters: dict[str, Any], limit: int) -> None:
+    async def read(self, page: PageRequest, filters: EventSearchRequest, limit: int) -> None:
         """Add the next older events that match the filters to `events`, and move `oldest` back past them."""
-        reply = await page.read("event.search", self.name, after=self.after, before=self.oldest, limit=limit, **filters)
+        request = msgspec.structs.replace(filters, after=self.after, before=self.oldest, limit=limit)
+        reply = await page.read(event_commands.search, request, self.name)
         self.events += (WorkspaceEvent(self.name, event) for event in reply.events)
         self.newest = self.newest or reply.next_after
         self.oldest = reply.next_before
@@ -180,7 +192,7 @@ class _WorkspaceLog:
 async def read_log(
     page: PageRequest,
     workspaces: list[str],
-    filters: dict[str, Any],
+    filters: EventSearchRequest,
     limit: int,
     *,
     after: dict[str, str],
@@ -247,7 +259,7 @@ class EventRow(NamedTuple):
     @property
     def type_class(self) -> str:
         """The CSS class of its type: failures are red, and questions have the accent colour."""
-        if self.event.type in FAILURES or self.text.is_denial:
+        if self.event.type in FAILURES or _is_denial(self.event):
             return "is-danger"
         return "is-accent" if self.event.type == "approval.requested" else "second"
 
@@ -277,9 +289,10 @@ async def read_events(page: PageRequest) -> PageContent:
     if before:
         check_position(before)
     workspaces = await page.workspaces(search.fields.get("repo", ""))
-    filters = _filters(search, kind) | {"archived": "archived" in page.query}
+    filters = _filters(search, kind, is_archived="archived" in page.query)
     (log, problem), activity = await asyncio.gather(
-        _search(page, workspaces, filters, after, before), page.read_all("event.activity")
+        _search(page, workspaces, filters, after, before),
+        page.read(activity_commands.activity, ActivityRequest(all_workspaces=page.covers_all)),
     )
     values = {
         "rows": await _describe(page, log.events),
@@ -301,7 +314,7 @@ async def read_events(page: PageRequest) -> PageContent:
 
 
 async def _search(
-    page: PageRequest, workspaces: list[str], filters: dict[str, Any], after: dict[str, str], before: str
+    page: PageRequest, workspaces: list[str], filters: EventSearchRequest, after: dict[str, str], before: str
 ) -> tuple[LogRows, str]:
     """Return the events that match, or none and what is wrong with the search."""
     try:
@@ -356,11 +369,13 @@ async def _find_event(page: PageRequest, workspace: str, position: str, *, archi
     """Return the event at a position, or None. `archived` searches the SQL record instead of the log."""
     milliseconds, sequence = parse_position(check_position(position))
     before = f"{milliseconds}-{sequence + 1}"  # the bound is exclusive
-    reply = await page.read("event.search", workspace, before=before, limit=1, archived=archived)
+    reply = await page.read(
+        event_commands.search, EventSearchRequest(before=before, limit=1, archived=archived), workspace
+    )
     return next((event for event in reply.events if event.id == position), None)
 
 
-def _filters(search: SearchText, kind: str) -> dict[str, Any]:
+def _filters(search: SearchText, kind: str, *, is_archived: bool) -> EventSearchRequest:
     """Return the parameters of `event.search` for a search text and the selected kind of events."""
     type_ = search.fields.get("type", "")
     text = search.words.split()
@@ -369,12 +384,13 @@ def _filters(search: SearchText, kind: str) -> dict[str, Any]:
     types = list(KINDS.get(kind, ()))
     if type_:
         types = [type_ if "." in type_ or type_ == "*" else f"{type_}.*"]
-    return {
-        "types": types,
-        "subject": search.fields.get("subject", ""),
-        "actor": search.fields.get("by", ""),
-        "text": text[:10],
-    }
+    return EventSearchRequest(
+        types=types,
+        subject=search.fields.get("subject", ""),
+        actor=search.fields.get("by", ""),
+        text=text[:10],
+        archived=is_archived,
+    )
 
 
 async def _describe(page: PageRequest, events: list[WorkspaceEvent]) -> list[EventRow]:
@@ -392,7 +408,8 @@ async def _read_task_texts(page: PageRequest, events: list[WorkspaceEvent]) -> d
     ids = dict.fromkeys((workspace, event.subject) for workspace, event in events if event.type.startswith("task."))
     wanted = list(ids)[:TASK_TEXTS_MAX]
     tasks = await asyncio.gather(
-        *(page.read("task.get", workspace, id=id_) for workspace, id_ in wanted), return_exceptions=True
+        *(page.read(task_commands.get, TaskGetRequest(id=id_), workspace) for workspace, id_ in wanted),
+        return_exceptions=True,
     )
     return {key: task.text for key, task in zip(wanted, tasks, strict=True) if not isinstance(task, BaseException)}
 

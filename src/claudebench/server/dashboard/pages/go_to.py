@@ -11,7 +11,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from claudebench.agents.domains.sessions import sessions as session_commands
+from claudebench.agents.domains.sessions.model import ListSessions
 from claudebench.base.machine.workspace import shorten_workspaces, without_hash
+from claudebench.core.domains.tasks import tasks as task_commands
+from claudebench.core.domains.tasks.model import TaskGetRequest, TaskListRequest
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.page import SECTIONS, SERVER_SECTIONS, PageContent
 from claudebench.server.dashboard.pages.task import TaskRow
@@ -59,7 +63,7 @@ async def _find_agents(page: PageRequest, text: str) -> list[Match]:
             id="",
             workspace=session.workspace,
         )
-        for session in (await page.read_all("session.list")).sessions
+        for session in (await page.read(session_commands.list_, ListSessions(all_workspaces=page.covers_all))).sessions
         if _contains(f"{session.instance_id} {without_hash(session.workspace)}", text)
     ]
     return matches[:MATCHES_MAX]
@@ -72,7 +76,7 @@ async def _find_tasks(page: PageRequest, text: str) -> list[Match]:
         named = await asyncio.gather(*(_find_task(page, name, text) for name in names))
         return [match for match in named if match][:MATCHES_MAX]
     limit = max(10, TASKS_READ_MAX // max(1, len(names)))
-    replies = await page.read_each("task.list", orderBy="updatedAt", limit=min(limit, 100))
+    replies = await page.read_each(task_commands.list_, TaskListRequest(order_by="updatedAt", limit=min(limit, 100)))
     rows = [TaskRow(name, task) for name, reply in replies.items() for task in reply.tasks]
     matching = [row for row in rows if _contains(row.task.text, text)]
     matching.sort(key=lambda row: row.task.updated_at, reverse=True)
@@ -81,7 +85,7 @@ async def _find_tasks(page: PageRequest, text: str) -> list[Match]:
 
 async def _find_task(page: PageRequest, workspace: str, task_id: str) -> Match | None:
     with suppress(NotFound):
-        return _task_match(page, workspace, await page.read("task.get", workspace, id=task_id))
+        return _task_match(page, workspace, await page.read(task_commands.get, TaskGetRequest(id=task_id), workspace))
     return None
 
 

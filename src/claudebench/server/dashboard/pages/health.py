@@ -8,7 +8,14 @@ from time import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from msgspec import UNSET
+
 from claudebench.core.cluster.servers import Servers
+from claudebench.core.domains.events import events as event_commands
+from claudebench.core.domains.events.model import EventLag
+from claudebench.core.domains.system import system as system_commands
+from claudebench.core.domains.system.model import MetricsRequest
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.errors import ClaudeBenchError
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.dashboard.page import PageContent
@@ -48,7 +55,7 @@ class HealthRow:
 async def read_health(page: PageRequest) -> PageContent:
     """Return the page `/health`. With `?check` it makes the checks again; its updates use the last report."""
     health, report, lags, servers = await asyncio.gather(
-        page.read("system.health"),
+        page.read(system_commands.health, EmptyRequest()),
         _check_installation(page),
         _read_lags(page),
         _read_servers(page),
@@ -119,7 +126,7 @@ def _rows(checks: dict[str, InstallationCheck], names: Iterable[str]) -> list[He
 async def _read_lags(page: PageRequest) -> list[HealthRow]:
     """Return the lag of each consumer group in the workspace where it is furthest behind."""
     try:
-        replies = await page.read_each("event.lag")
+        replies = await page.read_each(event_commands.lag, EventLag())
     except ClaudeBenchError:
         return [HealthRow(level="", name="Readers", message="Unknown")]
     lags_by_group: dict[str, dict[str, GroupLag]] = {}
@@ -154,8 +161,10 @@ def _view_row(lag: ViewLag) -> HealthRow:
 async def _read_servers(page: PageRequest) -> list[HealthRow]:
     """Return a row for each server of the store, with a warning for those that did not send their metrics in time."""
     try:
-        fleet = (await page.read("system.metrics", scope="fleet")).fleet
+        fleet = (await page.read(system_commands.metrics, MetricsRequest(scope="fleet"))).fleet
     except ClaudeBenchError:
+        fleet = UNSET
+    if not fleet:
         return [HealthRow(level="", name="Servers", message="Unknown")]
     servers = page.app.services[Servers]
     rows = [HealthRow("ok", _host(server.url), f"{server.memory_usage:.0f} MB of memory") for server in fleet.servers]

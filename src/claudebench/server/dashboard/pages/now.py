@@ -9,9 +9,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.agents.doctor.supported import AGENTS
-from claudebench.agents.domains.activity.model import TIMELINE_MS
-from claudebench.agents.domains.usage.model import UsageRow
+from claudebench.agents.domains.activity import activity as activity_commands
+from claudebench.agents.domains.activity.model import TIMELINE_MS, ActivityRequest, TimelineRequest
+from claudebench.agents.domains.approvals import approvals as approval_commands
+from claudebench.agents.domains.approvals.model import ListRequest
+from claudebench.agents.domains.usage import usage as usage_commands
+from claudebench.agents.domains.usage.model import ListUsage, UsageRow
 from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
+from claudebench.core.domains.events import events as event_commands
+from claudebench.core.domains.events.model import EventSearchRequest
+from claudebench.core.domains.system import system as system_commands
+from claudebench.core.domains.tasks import tasks as task_commands
+from claudebench.core.domains.tasks.model import TaskCountRequest
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.errors import count_noun, join_names
 from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
@@ -49,15 +59,17 @@ class Pending(NamedTuple):
 
 async def read_now(page: PageRequest) -> PageContent:
     """Return the page `/`."""
-    health, backlogs, activity, timeline, answered, workers, usage = await asyncio.gather(
-        page.read("system.health"),
-        page.read_each("task.backlog"),
-        page.read_all("event.activity"),
-        page.read_all("session.timeline"),
-        page.read_all("approval.list_answered"),
-        read_workers(page),
-        page.read_all("usage.list", by=["agent", "day"], days=USAGE_DAYS),
+    health, backlogs, activity, timeline, answered, usage = await asyncio.gather(
+        page.read(system_commands.health, EmptyRequest()),
+        page.read_each(task_commands.backlog, TaskCountRequest()),
+        page.read(activity_commands.activity, ActivityRequest(all_workspaces=page.covers_all)),
+        page.read(activity_commands.timeline, TimelineRequest(all_workspaces=page.covers_all)),
+        page.read(approval_commands.list_answered, ListRequest(all_workspaces=page.covers_all)),
+        page.read(
+            usage_commands.list_usage, ListUsage(all_workspaces=page.covers_all, by=["agent", "day"], days=USAGE_DAYS)
+        ),
     )
+    workers = await read_workers(page)
     pending = Pending(
         sum(backlog.pending for backlog in backlogs.values()),
         max((backlog.waiting_ms for backlog in backlogs.values()), default=0),
@@ -121,7 +133,7 @@ def _find_usage(rows: Sequence[UsageRow], day: str) -> UsageRow:
 
 async def _had_agents(page: PageRequest) -> bool:
     """Return whether the logs contain, or have contained, a registered agent."""
-    replies = await page.read_each("event.search", types=["instance.registered"], limit=1)
+    replies = await page.read_each(event_commands.search, EventSearchRequest(types=["instance.registered"], limit=1))
     return any(reply.events or reply.has_more or reply.trimmed for reply in replies.values())
 
 

@@ -13,6 +13,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from markupsafe import Markup
 
 from claudebench.base.machine.workspace import without_hash
+from claudebench.core.domains.fleet import gossip as gossip_commands
+from claudebench.core.domains.system import strategies as strategy_commands
+from claudebench.core.domains.system.model import PatternShow
+from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
@@ -277,7 +281,7 @@ async def read_patterns(page: PageRequest) -> PageContent:
         raise NotFound(f"There is no component {component[:40]!r}.")
     facts = COMPONENTS[component]
     replies, nodes, local_figures = await asyncio.gather(
-        page.read_each("pattern.get", component=component),
+        page.read_each(strategy_commands.show, PatternShow(component=component)),
         _read_workers(page) if component == "scheduler" else _read_servers(page),
         asyncio.to_thread(load_figures, page.app.settings.data_dir),
     )
@@ -307,7 +311,7 @@ async def _read_workers(page: PageRequest) -> list[str]:
 
 async def _read_servers(page: PageRequest) -> list[str]:
     """Return a name for each server that others can reach."""
-    fleet = await page.read("fleet.get")
+    fleet = await page.read(gossip_commands.view, EmptyRequest())
     count = sum(server.status != "unreachable" for server in fleet.servers)
     return [f"server {number}" for number in range(1, max(count, 1) + 1)]
 

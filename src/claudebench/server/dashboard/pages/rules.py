@@ -6,10 +6,14 @@ import asyncio
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
+from claudebench.agents.domains.approvals import approvals as approval_commands
+from claudebench.agents.domains.approvals.model import ListRequest
 from claudebench.agents.guard.model import Decision, ToolCall
 from claudebench.agents.guard.process import GuardProcess
 from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
 from claudebench.base.identity import OWNER
+from claudebench.core.domains.events import events as event_commands
+from claudebench.core.domains.events.model import EventSearchRequest
 from claudebench.core.log.stream import EventLog
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.events import EventRow, describe_event, read_log
@@ -31,7 +35,9 @@ async def read_rules(page: PageRequest) -> PageContent:
     loader = page.app.services[RuleLoader]
     folder = await _find_folder(page, names[0]) if len(names) == 1 else None
     effective, (stopped, is_cut), remembered = await asyncio.gather(
-        loader.load(folder), _read_stopped(page, names), page.read_all("approval.list_remembered")
+        loader.load(folder),
+        _read_stopped(page, names),
+        page.read(approval_commands.list_remembered, ListRequest(all_workspaces=page.covers_all)),
     )
     # A decision can depend on files of the server's machine, so it needs the right that the hooks need.
     may_try = page.identity.has_right("work")
@@ -57,7 +63,7 @@ async def _find_folder(page: PageRequest, workspace: str) -> str | None:
     """
     if page.identity.member:
         return None
-    reply = await page.read("event.search", workspace, types=["hook.decided"], limit=20)
+    reply = await page.read(event_commands.search, EventSearchRequest(types=["hook.decided"], limit=20), workspace)
     return next((event.data["cwd"] for event in reply.events if event.member in {"", OWNER}), None) or None
 
 
@@ -65,7 +71,7 @@ async def _read_stopped(page: PageRequest, names: list[str]) -> tuple[dict[str, 
     """Return the denied and asked calls of a day by rule, the newest first, and whether there can be more."""
     after = dict.fromkeys(names, f"{page.now_ms - DAY_MS}-0")
     # This text matches the fields `decision` and `wouldBe`.
-    searches = ({"types": ["hook.decided"], "text": [f'":"{decision}"']} for decision in DECISIONS)
+    searches = (EventSearchRequest(types=["hook.decided"], text=[f'":"{decision}"']) for decision in DECISIONS)
     logs = await asyncio.gather(*(read_log(page, names, filters, CALLS_MAX, after=after) for filters in searches))
     unique = {(logged.workspace, logged.event.id): logged for log in logs for logged in log.events}
     stopped = defaultdict(list)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.core.domains.schedules import schedules as schedule_commands
+from claudebench.core.domains.schedules.model import ListSchedules
 from claudebench.server.dashboard.page import PageContent
 
 if TYPE_CHECKING:
@@ -24,7 +26,7 @@ class SchedulePageRow(NamedTuple):
 
 async def read_schedules(page: PageRequest) -> PageContent:
     """Return the page `/schedules`: the next one to run first, and paused ones last."""
-    replies = await page.read_each("schedule.list")
+    replies = await page.read_each(schedule_commands.list_, ListSchedules())
     rows = []
     for workspace, reply in replies.items():
         for schedule in reply.schedules:

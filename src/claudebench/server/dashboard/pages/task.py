@@ -6,13 +6,24 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import dropwhile
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from claudebench.agents.domains.sessions import sessions as session_commands
+from claudebench.agents.domains.sessions.model import GetSession
+from claudebench.agents.domains.usage import usage as usage_commands
+from claudebench.agents.domains.usage.model import ListUsage
 from claudebench.base.machine.workspace import is_workspace
 from claudebench.client.generated import types
+from claudebench.core.domains.events import events as event_commands
+from claudebench.core.domains.events.model import EventSearchRequest
+from claudebench.core.domains.tasks import history as history_commands
+from claudebench.core.domains.tasks import output as output_commands
+from claudebench.core.domains.tasks import tasks as task_commands
 from claudebench.core.domains.tasks.history import LEFT_OUT
+from claudebench.core.domains.tasks.model import TaskGetRequest, TaskHistoryRequest, TaskIdRequest
+from claudebench.core.domains.tasks.output import TaskOutputRequest
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 from claudebench.server.dashboard.conversation import (
@@ -25,6 +36,9 @@ from claudebench.server.dashboard.conversation import (
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
+from claudebench.work.domains.backlog import explanation as explanation_commands
+from claudebench.work.domains.changes import changes as change_commands
+from claudebench.work.domains.changes.model import ChangeGetRequest
 from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles, read_metadata
 from claudebench.work.review.items import add_forge_records, read_item
 from claudebench.work.review.status import ChangeStatus, describe_obstacle
@@ -34,7 +48,6 @@ if TYPE_CHECKING:
 
     from claudebench.agents.domains.sessions.model import SessionDetails
     from claudebench.client.records.change import ChangeRecord, CodeChange
-    from claudebench.core.domains.tasks.history import TaskHistory
     from claudebench.core.domains.tasks.model import Task
     from claudebench.core.domains.tasks.output import TaskOutputPart
     from claudebench.core.log.event import Event
@@ -300,7 +313,7 @@ async def read_task(page: PageRequest) -> PageContent:
     events, record, usage = await asyncio.gather(
         _read_events(page, workspace, task),
         _read_change(page, workspace, id_),
-        page.read("usage.list", workspace, by=["model"], tasks=[id_]),
+        page.read(usage_commands.list_usage, ListUsage(by=["model"], tasks=[id_]), workspace),
     )
     client_task = as_client_task(task)
     item = read_item(client_task, record)
@@ -330,7 +343,7 @@ async def read_task(page: PageRequest) -> PageContent:
         "task": task,
         "item": item,
         "created_ms": unix_ms(task.created_at),
-        "why": await page.read("task.why", workspace, id=id_) if is_open else None,
+        "why": await page.read(explanation_commands.why, TaskIdRequest(id=id_), workspace) if is_open else None,
         "holder": holder.session if holder else None,
         "path": read_path(events),
         "attempts": attempts,
@@ -354,28 +367,29 @@ async def read_task(page: PageRequest) -> PageContent:
 async def _read_task(page: PageRequest, workspace: str, id_: str) -> Task:
     """Return a task from the store, or from the SQL record if it has finished long ago."""
     try:
-        return cast("Task", await page.read("task.get", workspace, id=id_))
+        return await page.read(task_commands.get, TaskGetRequest(id=id_), workspace)
     except NotFound:
         with suppress(Unavailable):
-            return cast("Task", await page.read("task.get", workspace, id=id_, archived=True))
+            return await page.read(task_commands.get, TaskGetRequest(id=id_, archived=True), workspace)
         raise
 
 
 async def _read_events(page: PageRequest, workspace: str, task: Task) -> list[Event]:
     """Return the events of a task, oldest first, from the SQL record or else from the newest part of the log."""
-    history: TaskHistory | None = await read_record(page, "task.history", workspace, id=task.id, limit=EVENTS_MAX)
+    history = await read_record(
+        page, history_commands.history, TaskHistoryRequest(id=task.id, limit=EVENTS_MAX), workspace
+    )
     if history:
         return history.events
     events: list[Event] = []
-    search = {
-        "subject": task.id,
-        "types": ["task.*"],
-        "after": f"{unix_ms(task.created_at) - 1}-0",
-        "limit": EVENTS_MAX,
-    }
+    after = f"{unix_ms(task.created_at) - 1}-0"
     before = ""
     for _ in range(SEARCHES_MAX):
-        reply = await page.read("event.search", workspace, before=before, **search)
+        reply = await page.read(
+            event_commands.search,
+            EventSearchRequest(before=before, after=after, subject=task.id, types=["task.*"], limit=EVENTS_MAX),
+            workspace,
+        )
         events += (event for event in reply.events if event.type not in LEFT_OUT)
         before = reply.next_before
         if not reply.has_more:
@@ -385,7 +399,7 @@ async def _read_events(page: PageRequest, workspace: str, task: Task) -> list[Ev
 
 async def _read_change(page: PageRequest, workspace: str, id_: str) -> ChangeRecord | None:
     with suppress(NotFound):
-        return cast("ChangeRecord", await page.read("change.get", workspace, id=id_))
+        return await page.read(change_commands.get, ChangeGetRequest(id=id_), workspace)
     return None
 
 
@@ -409,8 +423,12 @@ async def _read_output(page: PageRequest, workspace: str, task: Task) -> list[Ta
     parts: list[TaskOutputPart] = []
     after = ""
     for _ in range(OUTPUT_PAGES):
-        reply = await page.read("task.output", workspace, id=task.id, after=after, parts=True, timeoutMs=OUTPUT_WAIT_MS)
-        parts += reply.parts
+        reply = await page.read(
+            output_commands.output,
+            TaskOutputRequest(id=task.id, after=after, parts=True, timeout_ms=OUTPUT_WAIT_MS),
+            workspace,
+        )
+        parts += reply.parts or []
         after = reply.next_after
         if not reply.has_more:
             break
@@ -438,9 +456,10 @@ def _collect_files(
 async def _read_sessions(page: PageRequest, workspace: str, agents: Sequence[str]) -> dict[str, SessionDetails]:
     """Return the details of each agent's session. Agents without one, such as workers, are left out."""
 
-    async def read(agent: str) -> Any:
+    async def read(agent: str) -> SessionDetails | None:
         with suppress(NotFound):
-            return await page.read("session.get", workspace, id=agent)
+            return await page.read(session_commands.get, GetSession(id=agent), workspace)
+        return None
 
     replies = await asyncio.gather(*map(read, agents))
     return {agent: details for agent, details in zip(agents, replies, strict=True) if details and details.session.agent}

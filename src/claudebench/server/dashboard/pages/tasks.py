@@ -5,19 +5,27 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast
 
+import msgspec
+
+from claudebench.agents.domains.usage import usage as usage_commands
+from claudebench.agents.domains.usage.model import ListUsage
+from claudebench.core.domains.tasks import tasks as task_commands
+from claudebench.core.domains.tasks.model import TaskCountRequest, TaskListRequest
 from claudebench.server.dashboard.formats import format_count
 from claudebench.server.dashboard.page import PageContent, read_record
 from claudebench.server.dashboard.pages.task import STATES, TaskRow, as_client_task, read_task
 from claudebench.server.dashboard.search_text import parse_search
+from claudebench.work.domains.changes import changes as change_commands
+from claudebench.work.domains.changes.model import ChangeListRequest
 from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from claudebench.agents.domains.usage.model import UsageRow
-    from claudebench.core.domains.tasks.model import TaskPage
+    from claudebench.core.domains.tasks.model import ListedStatus, TaskPage
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.search_text import SearchText
 
@@ -43,14 +51,26 @@ IN_REVIEW = "review"  # the board's column for completed tasks whose changes are
 class TaskOrder(NamedTuple):
     """The parameters of `task.list` for an order, and the same order for tasks of several workspaces."""
 
-    params: dict[str, str]
+    order_by: Literal["createdAt", "updatedAt", "priority"]
+    direction: Literal["asc", "desc"]
     key: Callable[[TaskRow], Any]
     is_reversed: bool = False
 
 
-NEWEST = TaskOrder({"orderBy": "updatedAt"}, lambda row: row.task.updated_at, is_reversed=True)
-OLDEST = TaskOrder({"orderBy": "createdAt", "order": "asc"}, lambda row: row.task.created_at)
-URGENT = TaskOrder({"orderBy": "priority"}, lambda row: (-row.task.priority, row.task.created_at))
+NEWEST = TaskOrder("updatedAt", "desc", lambda row: row.task.updated_at, is_reversed=True)
+OLDEST = TaskOrder("createdAt", "asc", lambda row: row.task.created_at)
+URGENT = TaskOrder("priority", "desc", lambda row: (-row.task.priority, row.task.created_at))
+
+
+class TaskFilters(NamedTuple):
+    """The parameters of `task.list` that a search sets."""
+
+    assigned_to: str | None = None
+    label: str | None = None
+    text: str | None = None
+
+
+NO_FILTERS = TaskFilters()
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +85,7 @@ class TaskGroup:
 
 async def count_tasks(page: PageRequest, names: Sequence[str]) -> Counts:
     """Count the tasks of some workspaces."""
-    replies = await asyncio.gather(*(page.read("task.count", name) for name in names))
+    replies = await asyncio.gather(*(page.read(task_commands.count, TaskCountRequest(), name) for name in names))
     return {
         name: {
             "pending": reply.pending,
@@ -79,14 +99,22 @@ async def count_tasks(page: PageRequest, names: Sequence[str]) -> Counts:
 
 
 async def read_group(
-    page: PageRequest, counts: Counts, status: str, order: TaskOrder, limit: int, **filters: str
+    page: PageRequest, counts: Counts, status: str, order: TaskOrder, limit: int, *, filters: TaskFilters = NO_FILTERS
 ) -> TaskGroup:
-    """Return the first `limit` tasks with a status of `task.list`. `filters` are further parameters of it."""
+    """Return the first `limit` tasks with a status of `task.list`."""
     # Skip the workspaces without such tasks. Blocked and reserved tasks are counted as pending.
     names = [name for name, numbers in counts.items() if numbers.get(status, numbers["pending"])]
-    params = {"status": status, "limit": limit, **order.params, **filters}
-    read = _search_tasks if filters else _read_tasks
-    pages = await asyncio.gather(*(read(page, name, params) for name in names))
+    request = TaskListRequest(
+        status=cast("ListedStatus", status),  # the server validates it
+        limit=limit,
+        order_by=order.order_by,
+        order=order.direction,
+        assigned_to=filters.assigned_to,
+        label=filters.label,
+        text=filters.text,
+    )
+    read = _search_tasks if any(filters) else _read_tasks
+    pages = await asyncio.gather(*(read(page, name, request) for name in names))
     rows = [TaskRow(name, task) for name, reply in zip(names, pages, strict=True) for task in reply.tasks]
     return TaskGroup(
         status,
@@ -96,19 +124,20 @@ async def read_group(
     )
 
 
-async def _search_tasks(page: PageRequest, workspace: str, params: dict[str, Any]) -> TaskPage:
+async def _search_tasks(page: PageRequest, workspace: str, request: TaskListRequest) -> TaskPage:
     """Search all tasks in the SQL record, or the first ones in the store if the record is not up to date."""
-    reply: TaskPage | None = await read_record(page, "task.list", workspace, archived=True, **params)
-    return reply or await _read_tasks(page, workspace, params)
+    reply = await read_record(page, task_commands.list_, msgspec.structs.replace(request, archived=True), workspace)
+    return reply or await _read_tasks(page, workspace, request)
 
 
-async def _read_tasks(page: PageRequest, workspace: str, params: dict[str, Any]) -> TaskPage:
+async def _read_tasks(page: PageRequest, workspace: str, request: TaskListRequest) -> TaskPage:
     """Return tasks from the store, which reads at most 500 tasks or 1 MiB at a time."""
-    reply: TaskPage = await page.read("task.list", workspace, **params)
+    reply = await page.read(task_commands.list_, request, workspace)
     for _ in range(READS_MAX - 1):
-        if not reply.has_more or len(reply.tasks) >= params["limit"]:
+        if not reply.has_more or len(reply.tasks) >= request.limit:
             break
-        more: TaskPage = await page.read("task.list", workspace, cursor=reply.next_cursor, **params)
+        next_page = msgspec.structs.replace(request, cursor=reply.next_cursor or None)
+        more = await page.read(task_commands.list_, next_page, workspace)
         reply.tasks += more.tasks
         reply.has_more = more.has_more
         reply.next_cursor = more.next_cursor
@@ -138,7 +167,7 @@ async def read_tasks(page: PageRequest) -> PageContent:
     limits = {"completed": COMPLETED_READ} if is_board and not state else {}
     groups = await asyncio.gather(
         *(
-            read_group(page, counts, status, orders.get(status, URGENT), limits.get(status, limit), **filters)
+            read_group(page, counts, status, orders.get(status, URGENT), limits.get(status, limit), filters=filters)
             for status in statuses
         )
     )
@@ -150,8 +179,8 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "state": state,
         "is_board": is_board,
         "is_oldest": is_oldest,
-        "is_filtered": bool(filters),
-        "is_search": bool(filters or repository),
+        "is_filtered": any(filters),
+        "is_search": any(filters) or bool(repository),
         "is_known_state": state in {"", *STATUSES, *PENDING_KINDS},
         "totals": {status: sum(numbers[status] for numbers in counts.values()) for status in STATUSES},
         "groups": groups,
@@ -170,7 +199,9 @@ async def read_tasks(page: PageRequest) -> PageContent:
 async def _add_statuses(page: PageRequest, groups: Sequence[TaskGroup]) -> list[TaskGroup]:
     """Return the groups with the status of each task's change."""
     ids = _list_ids(row for group in groups for row in group.rows)
-    replies = await asyncio.gather(*(page.read("change.list", name, ids=ids[name]) for name in ids))
+    replies = await asyncio.gather(
+        *(page.read(change_commands.list_, ChangeListRequest(ids=ids[name]), name) for name in ids)
+    )
     records = {
         (name, record.task_id): record for name, reply in zip(ids, replies, strict=True) for record in reply.changes
     }
@@ -207,7 +238,10 @@ async def _read_usage(page: PageRequest, rows: Sequence[TaskRow]) -> dict[tuple[
     """Return the usage of tasks on all their days, by workspace and id."""
     ids = _list_ids(rows)
     replies = await asyncio.gather(
-        *(page.read("usage.list", name, by=["workspace", "task"], tasks=ids[name]) for name in ids)
+        *(
+            page.read(usage_commands.list_usage, ListUsage(by=["workspace", "task"], tasks=ids[name]), name)
+            for name in ids
+        )
     )
     return {(row.group["workspace"], row.group["task"]): row for reply in replies for row in reply.rows}
 
@@ -217,7 +251,5 @@ def _url(page: PageRequest, search: SearchText, **params: object) -> str:
     return page.url("/tasks", q=search, **params)
 
 
-def _read_filters(search: SearchText) -> dict[str, str]:
-    """Return the parameters of `task.list` for a search."""
-    params = {"assignedTo": search.fields.get("agent"), "label": search.fields.get("label"), "text": search.words}
-    return {name: value for name, value in params.items() if value}
+def _read_filters(search: SearchText) -> TaskFilters:
+    return TaskFilters(search.fields.get("agent") or None, search.fields.get("label") or None, search.words or None)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.core.domains.traces import traces as trace_commands
+from claudebench.core.domains.traces.model import GetTrace, ListTraces
 from claudebench.core.domains.traces.outline import describe_duration, outline
 from claudebench.core.domains.traces.summary import describe_slowest, describe_summary, summarise_trace
 from claudebench.core.domains.traces.time_axis import TimeAxis
@@ -47,7 +49,9 @@ async def read_traces(page: PageRequest) -> PageContent:
         case [_, *_]:
             raise NotFound(f"there is no page at {page.path[:100]}")
     about = page.query.get("about", "").strip()[:256]
-    reply = await page.read_all("trace.list", about=about, limit=LIST_MAX)
+    reply = await page.read(
+        trace_commands.list_, ListTraces(all_workspaces=page.covers_all, about=about, limit=LIST_MAX)
+    )
     values = {
         "about": about,
         "traces": reply.traces,
@@ -60,7 +64,9 @@ async def read_traces(page: PageRequest) -> PageContent:
 
 async def _read_trace(page: PageRequest, id_: str) -> PageContent:
     """Return one trace's page. The trace counts as complete when no step has run for `MORE_WITHIN_MS`."""
-    trace = await page.read_all("trace.get", id=id_, around=page.query.get("around", ""))
+    trace = await page.read(
+        trace_commands.get, GetTrace(all_workspaces=page.covers_all, id=id_, around=page.query.get("around", ""))
+    )
     summary = summarise_trace(trace)
     rows = outline(trace)
     ended_ms = max(row.end_us for row in rows) // 1000

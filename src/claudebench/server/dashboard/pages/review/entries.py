@@ -7,9 +7,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from claudebench.client.records.change import ChangeRecord
+from claudebench.core.domains.tasks import tasks as task_commands
+from claudebench.core.domains.tasks.model import TaskGetRequest
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.pages.task import as_client_task
 from claudebench.server.dashboard.pages.tasks import NEWEST, ROWS_MAX, count_tasks, read_group
+from claudebench.work.domains.changes import changes as change_commands
+from claudebench.work.domains.changes.model import ChangeGetRequest, ChangeListRequest
 from claudebench.work.review.items import TASK_STATUSES, add_forge_records, read_item
 from claudebench.work.review.status import ChangeStatus
 
@@ -93,11 +97,11 @@ async def read_entry(page: PageRequest, workspace: str, name: str) -> ReviewEntr
         NotFound: there is neither.
     """
     try:
-        record = await page.read("change.get", workspace, id=name)
+        record = await page.read(change_commands.get, ChangeGetRequest(id=name), workspace)
     except NotFound:
         if not name.startswith("t-"):
             raise
-        return make_entry(page, workspace, await page.read("task.get", workspace, id=name), None)
+        return make_entry(page, workspace, await page.read(task_commands.get, TaskGetRequest(id=name), workspace), None)
     return make_entry(page, workspace, await _find_task(page, workspace, record.task_id), record)
 
 
@@ -113,8 +117,8 @@ async def read_revision(
     if not entry.record.digest and revision == entry.revision:
         revision = 0  # without a digest, the details may not be stored under the revision
     try:
-        record: ChangeRecord = await page.read(
-            "change.get", entry.workspace, id=entry.record.id, revision=revision, diff=diff
+        record = await page.read(
+            change_commands.get, ChangeGetRequest(id=entry.record.id, revision=revision, diff=diff), entry.workspace
         )
     except NotFound:
         return None
@@ -158,9 +162,9 @@ async def _list_records(page: PageRequest, workspace: str) -> tuple[list[ChangeR
     records = []
     cursor = None
     for _ in range(CHANGE_PAGES_MAX):
-        reply = await page.read("change.list", workspace, details=True, cursor=cursor)
+        reply = await page.read(change_commands.list_, ChangeListRequest(details=True, cursor=cursor), workspace)
         records += reply.changes
-        cursor = reply.next_cursor
+        cursor = reply.next_cursor or None
         if not cursor:
             break
     return records, bool(cursor)
@@ -170,5 +174,5 @@ async def _find_task(page: PageRequest, workspace: str, task_id: str) -> Task | 
     task: Task | None = None
     if task_id:
         with suppress(NotFound):
-            task = await page.read("task.get", workspace, id=task_id)
+            task = await page.read(task_commands.get, TaskGetRequest(id=task_id), workspace)
     return task

@@ -7,6 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from claudebench.agents.domains.usage import usage as usage_commands
+from claudebench.agents.domains.usage.model import ListUsage
 from claudebench.base.agent_choice import AGENT_ALIASES, split_agent
 from claudebench.client.records import old_sentences
 from claudebench.client.records.change import (
@@ -15,6 +17,7 @@ from claudebench.client.records.change import (
     SeriesRecord,
     saved_branch_name,
 )
+from claudebench.core.domains.tasks.model import TaskIdRequest
 from claudebench.errors import Conflict, NotFound
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.review.diff_view import read_diff
@@ -27,6 +30,10 @@ from claudebench.server.dashboard.pages.review.entries import (
     requested_workspace,
     review_url,
 )
+from claudebench.work.domains.backlog import explanation as explanation_commands
+from claudebench.work.domains.backlog import issues as issue_commands
+from claudebench.work.domains.changes import changes as change_commands
+from claudebench.work.domains.changes.model import ChangeListRequest
 from claudebench.work.forge.links import find_unattended
 from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_by_heading
 from claudebench.work.review.status import ChangeStatus
@@ -154,7 +161,9 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
         digest=digest,
         series=await _read_series(page, entry.workspace, entry.record.series),
         usage=await _read_usage(page, entry),
-        why=await page.read("task.why", entry.workspace, id=entry.item.id) if is_pending else None,
+        why=await page.read(explanation_commands.why, TaskIdRequest(id=entry.item.id), entry.workspace)
+        if is_pending
+        else None,
         dependants=_list_dependants(entry, entries),
         rejection=_find_rejection(entry),
         issue_text=await _read_issue_text(page, entry),
@@ -169,7 +178,7 @@ async def _read_issue_text(page: PageRequest, entry: ReviewEntry) -> UnapprovedT
     issue = entry.item.issue
     if issue and issue.has_unapproved_text and page.may("issue.approve", issue.member):
         with suppress(Conflict, NotFound):  # it has just been approved
-            text = await page.read("issue.get_text", entry.workspace, id=issue.task_id)
+            text = await page.read(issue_commands.get_text, TaskIdRequest(id=issue.task_id), entry.workspace)
     return text
 
 
@@ -225,14 +234,18 @@ def _find_rejection(entry: ReviewEntry) -> str:
 async def _read_usage(page: PageRequest, entry: ReviewEntry) -> UsageRow | None:
     if not entry.task:
         return None
-    rows: list[UsageRow] = (await page.read("usage.list", entry.workspace, by=["task"], tasks=[entry.task.id])).rows
+    rows = (
+        await page.read(usage_commands.list_usage, ListUsage(by=["task"], tasks=[entry.task.id]), entry.workspace)
+    ).rows
     return rows[0] if rows else None
 
 
 async def _read_series(page: PageRequest, workspace: str, name: str) -> SeriesRecord:
     if not name:
         return SeriesRecord(name="")
-    return (await page.read("change.list", workspace, series=name, ids=[])).series or SeriesRecord(name=name)
+    return (
+        await page.read(change_commands.list_, ChangeListRequest(series=name, ids=[]), workspace)
+    ).series or SeriesRecord(name=name)
 
 
 async def _group_approved(page: PageRequest, entries: list[ReviewEntry]) -> list[ApprovedChanges]:
@@ -253,11 +266,11 @@ async def _read_merge(page: PageRequest) -> ApprovedChanges | None:
     if not ids:
         return None
     workspace = requested_workspace(page)
-    records = (await page.read("change.list", workspace, ids=ids)).changes
+    records = (await page.read(change_commands.list_, ChangeListRequest(ids=ids), workspace)).changes
     if not records:
         return None
     # A reply with details can be cut short, so it cannot replace the first one.
-    detailed = (await page.read("change.list", workspace, ids=ids, details=True)).changes
+    detailed = (await page.read(change_commands.list_, ChangeListRequest(ids=ids, details=True), workspace)).changes
     details = {record.id: record.details for record in detailed}
     for record in records:
         record.details = details.get(record.id)
