@@ -79,7 +79,7 @@ async def test_the_users_work_lands_without_an_agent(backlog: Backlog, shared: S
     assert git(backlog.shop, "log", "-1", "--format=%s", LANDED) == "Finish the list"
     assert backlog.files == ["last", "list"]
     assert backlog.runs == ["t-1"]
-    assert (await backlog.change("t-1"))["details"]["agent"].startswith("the user")
+    assert (await backlog.change("t-1"))["details"]["isFromUser"]
     async with shared.client() as browser:
         page = await read_page(browser, f"/tasks/{backlog.address[-1]}/t-1")
     for text in ("You took over", "You got the work back", "You submitted the work"):
