@@ -27,7 +27,8 @@ async def test_a_run_reports_its_files_and_rounds(backlog: Backlog) -> None:
         backlog.release()
 
     parts = (await backlog.client.call("task.output", id="t-1", parts=True))["parts"]
-    texts = {kind: "".join(part["text"] for part in parts if part["kind"] == kind) for kind in ("note", "check", "log")}
+    kinds = ("setback", "check", "log")
+    texts = {kind: "".join(part["text"] for part in parts if part["kind"] == kind) for kind in kinds}
     assert parts[0]["kind"] == "setup"
     assert "check failed" in texts["setback"]
     assert "bad is there" in texts["check"]

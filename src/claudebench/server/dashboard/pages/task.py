@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from claudebench.core.domains.tasks.output import TaskOutputPart
     from claudebench.core.log.event import Event
     from claudebench.server.dashboard.page import PageRequest
+    from claudebench.work.review.items import ReviewItem
 
 STATES = {
     "failed": "Failed",
@@ -109,11 +110,11 @@ AXIS_MIN_MS = 60_000
 
 
 class TaskRow(NamedTuple):
-    """A task with its workspace, as the pages show it. `status` is its change's, where the page has read that."""
+    """A task with its workspace, as the pages show it. `item` is set where the page has read its change."""
 
     workspace: str
     task: Task
-    status: ChangeStatus | None = None
+    item: ReviewItem | None = None
 
     @property
     def state(self) -> str:
@@ -131,13 +132,16 @@ class TaskRow(NamedTuple):
     @property
     def is_in_review(self) -> bool:
         """Whether it is completed, but its change is neither merged nor dropped."""
-        return self.task.status == "completed" and self.status is not None and not self.status.traits.is_done
+        status = self.item.status if self.item else None
+        return self.task.status == "completed" and status is not None and not status.traits.is_done
 
     @property
     def status_tag(self) -> str:
         """The words of its change's status, unless its own state says the same."""
         repeats_state = {ChangeStatus.NOT_FINISHED, ChangeStatus.FAILED, ChangeStatus.COMPLETED}
-        return self.status.words if self.status and self.status not in repeats_state else ""
+        if self.item and not self.item.change_id:  # a session may have it, and never make a change
+            repeats_state.add(ChangeStatus.WORKING)
+        return self.item.label if self.item and self.item.status not in repeats_state else ""
 
     @property
     def since_ms(self) -> int:
@@ -339,7 +343,7 @@ async def read_task(page: PageRequest) -> PageContent:
         "model": ", ".join(used_models) or chosen_model,
         "usage": usage.total,
         "obstacle": describe_obstacle(record) if record else "",
-        "row": TaskRow(workspace, task, item.status),
+        "row": TaskRow(workspace, task, item),
         "task": task,
         "item": item,
         "created_ms": unix_ms(task.created_at),

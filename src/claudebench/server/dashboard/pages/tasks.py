@@ -208,7 +208,7 @@ async def _add_statuses(page: PageRequest, groups: Sequence[TaskGroup]) -> list[
 
     def add_status(row: TaskRow) -> TaskRow:
         item = read_item(as_client_task(row.task), records.get((row.workspace, row.task.id)))
-        return row._replace(status=item.status)
+        return row._replace(item=item)
 
     return [replace(group, rows=list(map(add_status, group.rows))) for group in groups]
 
