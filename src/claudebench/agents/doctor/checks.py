@@ -145,11 +145,11 @@ def _codex_runs_hooks(command: Sequence[str], config: Path, settings_text: str, 
 
 
 class SettingsFileProblem(NamedTuple):
-    """Why an agent's settings file does not guard it. `consequence` is '' if the reason states it."""
+    """Why an agent's settings file does not guard it. `message` is the reason, with its consequence."""
 
     level: Literal["warning", "error"]
     reason: str
-    consequence: str = ""
+    message: str
 
 
 def _find_file_problem(files: Iterable[SettingsFile]) -> SettingsFileProblem | None:
@@ -158,19 +158,20 @@ def _find_file_problem(files: Iterable[SettingsFile]) -> SettingsFileProblem | N
         try:
             text = file.read()
         except SettingsError as error:
-            return SettingsFileProblem("warning", str(error), "not guarded")
+            return SettingsFileProblem("warning", str(error), f"not guarded: {error}")
         if file.remove(text) == text:
-            return SettingsFileProblem("warning", f"{file.path} has no entry of claudebench", "nothing is guarded")
+            reason = f"{file.path} has no entry of claudebench"
+            return SettingsFileProblem("warning", reason, f"nothing is guarded: {reason}")
         if missing := _find_missing_program(text):
-            return SettingsFileProblem("error", f"its hooks and tools cannot start: {missing} was moved or deleted")
+            reason = f"its hooks and tools cannot start: {missing} was moved or deleted"
+            return SettingsFileProblem("error", reason, message=reason)
     return None
 
 
 def _check_settings(agent: Agent, home: Path) -> AgentCheck:
     """Check an agent's settings files, then its client, then the mods of Claude Code."""
     if problem := _find_file_problem(agent.user_files(home, ServerLink())):
-        message = f"{problem.consequence}: {problem.reason}" if problem.consequence else problem.reason
-        return AgentCheck(agent.program, problem.level, message, "claudebench init")
+        return AgentCheck(agent.program, problem.level, problem.message, "claudebench init")
     client_check = _check_client(agent, home)
     is_guarded = client_check.level in ("ok", "warning")
     if agent.name == "claude-code" and is_guarded:
