@@ -16,7 +16,6 @@ Language = Literal["bash", "powershell", "cmd", "applescript", "fish", "nushell"
 POWERSHELLS = frozenset({"pwsh", "pwsh.exe", "pwsh-preview", "powershell", "powershell.exe"})
 CMD_SHELLS = frozenset({"cmd", "cmd.exe"})
 UNANALYSED_SHELLS = POWERSHELLS | CMD_SHELLS | {"nu"}
-# The reason for uncertainty about their code. It needs approval even where other uncertainty is tolerated.
 UNANALYSED_CODE = "code for PowerShell, cmd or Nushell is not analysed"
 
 IndexRange = tuple[int, int]  # commands[start:end] of a script
@@ -97,6 +96,7 @@ class DoubtKind(Enum):
     SYNTAX = auto()  # bash cannot parse it
     PARTIAL = auto()  # a limit has left commands unread
     UNKNOWN_PATH = auto()  # an interpreter's code deletes or writes a path that is known only at run time
+    UNANALYSED = auto()  # code for PowerShell, cmd or Nushell; it needs approval even where other doubts do not
     OTHER = auto()
 
 
@@ -109,6 +109,7 @@ class ShellScript(msgspec.Struct, frozen=True, gc=False):
     is_partial: bool = False  # a limit has ended the work before all commands were read; also uncertain
     has_background_job: bool = False  # as in `command &`
     unknown_paths: tuple[str, ...] = ()  # the reasons in `uncertain` of the kind `UNKNOWN_PATH`
+    has_unanalysed_code: bool = False  # a reason in `uncertain` is of the kind `UNANALYSED`
 
 
 class WrittenFile(msgspec.Struct):

@@ -12,7 +12,6 @@ from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord,
 from claudebench.base.shell.grammar import GRAMMAR
 from claudebench.base.shell.limits import LINE_BYTES_MAX
 from claudebench.base.shell.model import (
-    UNANALYSED_CODE,
     DoubtKind,
     Language,
     ScriptFinder,
@@ -75,7 +74,7 @@ def _parse(line: str, language: Language, find_scripts: ScriptFinder | None = No
         state.mark_uncertain("it contains control characters")
     # A tool that names no shell may run the user's login shell, which can be PowerShell.
     if any(_CMDLET.fullmatch(command.words[0]) for command in state.commands if "-" in command.program):
-        state.mark_uncertain(UNANALYSED_CODE)
+        state.mark_unanalysed()
     return _script_of(state)
 
 
@@ -106,6 +105,7 @@ def _script_of(state: ParseState) -> ShellScript:
         is_partial,
         state.has_background_job,
         tuple(unknown_paths),
+        has_unanalysed_code=DoubtKind.UNANALYSED in state.uncertain.values(),
     )
 
 

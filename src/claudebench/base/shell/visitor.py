@@ -108,13 +108,17 @@ class ParseState(msgspec.Struct):
         """Report that a limit leaves commands unread."""
         self.uncertain[reason] = DoubtKind.PARTIAL
 
+    def mark_unanalysed(self) -> None:
+        """Report code for PowerShell, cmd or Nushell."""
+        self.uncertain[UNANALYSED_CODE] = DoubtKind.UNANALYSED
+
     def mark_unchecked(self, part: str) -> None:
         """Add a part that runs and was not read to `ShellScript.unchecked`."""
         self.unchecked[part] = None
 
     @contextmanager
     def unchecked_if_uncertain(self, part: str) -> Iterator[None]:
-        """Turn all reasons for uncertainty in this block into one unchecked part. `UNANALYSED_CODE` also remains.
+        """Turn all reasons for uncertainty in this block into one unchecked part. Unanalysed code also remains.
 
         If the block exceeds a limit, the rest of the line may still use half of what was left before.
         """
@@ -129,9 +133,10 @@ class ParseState(msgspec.Struct):
             self.steps = min(self.steps, (steps + STEPS_MAX) // 2)
             self.parser_work = min(self.parser_work, (work + PARSER_WORK_MAX) // 2)
             self.bytes = min(self.bytes, (size + SOURCE_BYTES_MAX - LINE_BYTES_MAX) // 2)
-        if UNANALYSED_CODE in self.uncertain:
-            before[UNANALYSED_CODE] = DoubtKind.OTHER
+        has_unanalysed_code = DoubtKind.UNANALYSED in self.uncertain.values()
         self.uncertain = before
+        if has_unanalysed_code:
+            self.mark_unanalysed()
 
     def exceeds_step_limit(self) -> bool:
         """Count a step, and return whether the line has used up its work."""

@@ -69,8 +69,15 @@ class ScriptRuns:
         unchecked = current.unchecked
         if is_complete and _adds_only_clear_commands(commands):  # then unclear code is in the old lines
             unchecked = tuple(part for part in unchecked if part not in original.unchecked)
-        uncertain = (UNANALYSED_CODE,) if _adds_unanalysed_code(commands, current, original) else ()
-        return ShellScript(tuple(commands), uncertain, unchecked, is_partial=current.is_partial)
+        has_unanalysed_code = _adds_unanalysed_code(commands, current, original)
+        uncertain = (UNANALYSED_CODE,) if has_unanalysed_code else ()
+        return ShellScript(
+            tuple(commands),
+            uncertain,
+            unchecked,
+            is_partial=current.is_partial,
+            has_unanalysed_code=has_unanalysed_code,
+        )
 
     def _find_current(self, word: str, directory: str) -> list[tuple[str, str]]:
         scripts = self._find(word, directory)
@@ -125,10 +132,10 @@ def _adds_only_clear_commands(commands: list[ShellCommand]) -> bool:
 
 def _adds_unanalysed_code(commands: list[ShellCommand], current: ShellScript, original: ShellScript) -> bool:
     """Whether an agent's changes run code for PowerShell, cmd or Nushell. Such code in the old lines does not count."""
-    if UNANALYSED_CODE not in current.uncertain:
+    if not current.has_unanalysed_code:
         return False
     added_programs = {command.program.lower() for command in commands if not command.is_exempt}
-    return UNANALYSED_CODE not in original.uncertain or not UNANALYSED_SHELLS.isdisjoint(added_programs)
+    return not original.has_unanalysed_code or not UNANALYSED_SHELLS.isdisjoint(added_programs)
 
 
 def _identify(command: ShellCommand) -> tuple[object, ...]:

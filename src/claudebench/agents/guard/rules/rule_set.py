@@ -108,7 +108,7 @@ class RuleSet:
                 self._hidden_command_hits(script, context, tool),
             )
         )
-        if UNANALYSED_CODE in script.uncertain:
+        if script.has_unanalysed_code:
             hits.append(Hit(UNANALYSED_RULE))
         return hits + self.repository.match_script(script, paths, tool, steps) if self.repository else hits
 
@@ -126,7 +126,7 @@ class RuleSet:
         """Yield rules that would stop the arguments of a program if they were a command, with the action `ask`."""
         for hidden in find_hidden_commands(script, self._command_index.programs):
             context.budget.spend(HIDDEN_COMMAND_STEPS)
-            if UNANALYSED_CODE in hidden.uncertain:
+            if hidden.has_unanalysed_code:
                 yield Hit(UNANALYSED_RULE)
             inner = ScriptContext(hidden, context.paths, context.budget, is_argument=True)
             for hit in self._command_hits(hidden.commands, inner, tool):

@@ -17,7 +17,6 @@ from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord,
 from claudebench.base.shell.limits import LINE_BYTES_MAX, NESTED_MAX, SOURCE_BYTES_MAX
 from claudebench.base.shell.model import (
     EMPTY_RANGE,
-    UNANALYSED_CODE,
     UNANALYSED_SHELLS,
     UNKNOWN,
     UNKNOWN_NONEMPTY,
@@ -82,7 +81,7 @@ def visit_nested_script(
     """
     name = command.name if command.words else "assignment"
     if name.lower() in UNANALYSED_SHELLS:
-        visitor.state.mark_uncertain(UNANALYSED_CODE)
+        visitor.state.mark_unanalysed()
         return
     if name == "fish":
         text = fish_to_bash(text)
@@ -168,7 +167,7 @@ def _set_positional_parameters(scope: Scope, command: CommandBuilder, arguments:
 def shell(visitor: Visitor, command: CommandBuilder) -> None:
     """Follow a shell such as `bash`, whose code comes from `-c`, standard input or a file."""
     if command.name == "nu" and any(_NUSHELL_EXECUTE.match(word.text) for word in command.words):
-        visitor.state.mark_uncertain(UNANALYSED_CODE)
+        visitor.state.mark_unanalysed()
     if command.name in ("fish", "nu"):
         # Rewrite `--command=CODE` as `-c CODE`.
         command = replace(command, words=[part for word in command.words for part in _short_option(word)])

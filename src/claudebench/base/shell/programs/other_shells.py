@@ -15,7 +15,6 @@ from claudebench.base.shell.bash.nested_shells import follow_written_script
 from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
 from claudebench.base.shell.languages.applescript_code import read_applescript
 from claudebench.base.shell.languages.side_effects import SideEffects
-from claudebench.base.shell.model import UNANALYSED_CODE
 
 if TYPE_CHECKING:
     from claudebench.base.shell.model import Language
@@ -54,7 +53,7 @@ def powershell(visitor: Visitor, command: CommandBuilder) -> None:
     has_plain_words = all(map(_PLAIN_WORD.fullmatch, texts))
     names_code = bool(operands) and not _POWERSHELL_SCRIPT.fullmatch(operands[0])
     if names_code or not has_plain_words or _has_input(visitor, command):
-        visitor.state.mark_uncertain(UNANALYSED_CODE)
+        visitor.state.mark_unanalysed()
     elif operands:
         follow_written_script(visitor, operands[0].replace("\\", "/"), command)
 
@@ -76,7 +75,7 @@ def cmd(visitor: Visitor, command: CommandBuilder) -> None:
     """Mark the line as uncertain if cmd gets code from it: after `/c`, as input, or in a file that the line wrote."""
     texts = [word.text for word in command.words[1:]]
     if any(map(_CMD_CODE_SWITCH.search, texts)) or _has_input(visitor, command):
-        visitor.state.mark_uncertain(UNANALYSED_CODE)
+        visitor.state.mark_unanalysed()
     elif texts:
         follow_written_script(visitor, texts[-1], command)
 
