@@ -125,12 +125,12 @@ def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
 def start_own_server(url: str) -> None:
     """Start the user's own server if `url` is empty and one has been set up. If it fails to start, print the reason."""
     if not url and not find_membership():
-        from claudebench.agents.programs.server_start import ABSENT, ServerStarter
+        from claudebench.agents.programs.server_start import ABSENT, ServerStarter, describe_problem
         from claudebench.base.settings import load
 
         problem = ServerStarter(load().data_dir).ensure_running(within_s=START_WITHIN_S)
         if problem not in {"", ABSENT}:
-            print_note(f"the server {problem}")
+            print_note(f"the server {describe_problem(problem)}")
 
 
 def find_user_token(client: TerminalClient) -> str:

@@ -19,7 +19,6 @@ if __name__ == "__main__":  # -I and -S leave only the standard library
     sys.path.append(__file__.rpartition("/claudebench/")[0])
 
 from claudebench.agents.programs.light_http import (
-    CUT_OFF,
     DEFAULT_URL,
     EVENT_BYTES_MAX,
     PROXY_FAILURES,
@@ -127,7 +126,7 @@ def _send_event(event: bytes, agent: str, url: str, token_file: str, wait_s: int
         agent, url, token_file, event, lambda body: post(path, body, headers, within_s, token_file)
     )
     if status in PROXY_FAILURES:
-        raise ProxyFailure(CUT_OFF)
+        raise ProxyFailure(f"a proxy has replied with status {status}")
     fields = decode(reply)
     if status == OK and isinstance(fields, dict):
         unknown_fields = fields.keys() - REPLY_FIELDS
@@ -176,7 +175,7 @@ def _handle_failure(
             except (OSError, ValueError):
                 pass
     if isinstance(error, ProxyFailure) or starter.is_cut_off(url, options.get("--token-file", ""), error):
-        problem = CUT_OFF
+        problem = server_start.CUT_OFF
     fallback = outage.Outage(starter, url, problem)
     if reason := fallback.denial(agent, fields):
         return _deny(agent, reason)

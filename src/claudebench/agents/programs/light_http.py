@@ -25,7 +25,6 @@ PING_WITHIN_S = 5.0
 APPROVAL_WAIT_S = 300
 """How long hooks before a tool call can be held. A user may have to approve the call."""
 PROXY_FAILURES = (502, 504)
-CUT_OFF = "did not reply through its proxy"
 SANDBOX_VARIABLE = "CLAUDEBENCH_IN_SANDBOX"  # set for an agent in the sandbox of `claudebench work`
 ANCESTORS_MAX = 8
 ROOT = 0  # user id

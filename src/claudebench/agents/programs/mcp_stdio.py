@@ -18,7 +18,6 @@ if __name__ == "__main__":  # -I and -S leave only the standard library
     sys.path.append(__file__.rpartition("/claudebench/")[0])
 
 from claudebench.agents.programs.light_http import (
-    CUT_OFF,
     DEFAULT_URL,
     EVENT_BYTES_MAX,
     PROXY_FAILURES,
@@ -32,7 +31,7 @@ from claudebench.agents.programs.light_http import (
 )
 from claudebench.agents.programs.light_json import decode, encode
 from claudebench.agents.programs.outage import CALL_EVENTS, TOO_LARGE, Outage
-from claudebench.agents.programs.server_start import ServerStarter
+from claudebench.agents.programs.server_start import CUT_OFF, ServerStarter
 from claudebench.agents.programs.stop_signals import handle_stop_signals
 from claudebench.agents.programs.transcript_watch import USAGE_EVENT, TranscriptWatch
 

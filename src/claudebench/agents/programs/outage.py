@@ -10,8 +10,8 @@ from __future__ import annotations
 import os
 import sys
 
-from claudebench.agents.programs.light_http import CUT_OFF, SANDBOX_VARIABLE
-from claudebench.agents.programs.server_start import ELSEWHERE, MOVED, ServerStarter
+from claudebench.agents.programs.light_http import SANDBOX_VARIABLE
+from claudebench.agents.programs.server_start import CUT_OFF, ELSEWHERE, MOVED, SILENT, ServerStarter, describe_problem
 from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.base.machine.data_dir import default_data_dir
 
@@ -24,7 +24,6 @@ PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 CONTEXT_FIELDS = {"opencode": "context", "copilot": "additionalContext"}  # these show the user only denials
 TOO_LARGE = "This call is too large to be checked. Split it into smaller ones."
 IN_SANDBOX = "ClaudeBench cannot be reached, so this call did not run. Repeat it. If that keeps failing, end your turn."
-SILENT = "does not answer"
 REPEAT = "A proxy ended this call before it was decided. Repeat exactly this call; a question about it stays open."
 
 
@@ -48,7 +47,7 @@ class Outage:
             start = self._command("restart" if self._is_own_server else "doctor")
         elif self._problem == MOVED:
             start = self._command("init")
-        state = f"ClaudeBench {self._problem}" + ("" if self._is_own_server else f" at {self._url}")
+        state = f"ClaudeBench {describe_problem(self._problem)}" + ("" if self._is_own_server else f" at {self._url}")
         if self._halt_reason:
             resume = self._command("resume")
             fix = f"to continue, run in a terminal: {start} && {resume}"

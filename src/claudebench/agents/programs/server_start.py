@@ -41,11 +41,26 @@ START_WITHIN_S = 8.0  # how long a hook waits, which must reply before its agent
 RECHECK_S = 2.0
 POLL_S = 0.02
 REASON_CHARS_MAX = 300
-# Reasons why no server runs. `Outage.describe` uses them in the sentence "ClaudeBench ... at URL".
-ABSENT = "is not running"
-STOPPED = "was stopped"
-MOVED = "has moved and is no longer"
-ELSEWHERE = "cannot be reached"
+# Codes for why no server replies. They are plain strings, because `enum` is slow to import.
+ABSENT = "absent"
+STOPPED = "stopped"
+MOVED = "moved"
+ELSEWHERE = "elsewhere"
+SILENT = "silent"
+CUT_OFF = "cut_off"
+PROBLEM_TEXTS = {
+    ABSENT: "is not running",
+    STOPPED: "was stopped",
+    MOVED: "has moved and is no longer",
+    ELSEWHERE: "cannot be reached",
+    SILENT: "does not answer",
+    CUT_OFF: "did not reply through its proxy",
+}
+
+
+def describe_problem(problem: str) -> str:
+    """Return a problem's words for "ClaudeBench ... at URL". A failed start has no code, and is already in words."""
+    return PROBLEM_TEXTS.get(problem, problem)
 
 
 class ServerStarter:
@@ -122,7 +137,7 @@ class ServerStarter:
         return url == remembered_url or (is_local(url) and _port(url) == _port(remembered_url))
 
     def ensure_running(self, url: str = "", within_s: float = 0) -> str:
-        """Start the server unless it runs. Return '' if it is ready, else why not, such as `was stopped`.
+        """Start the server unless it runs. Return '' if it is ready, else a problem for `describe_problem`.
 
         With a `url`, no server with another address is started. Without `within_s`, it waits as long as a hook may.
         """
@@ -213,7 +228,7 @@ class ServerStarter:
         return f"could not start ({lines[-1].removeprefix('claudebench: ')[:REASON_CHARS_MAX]})"
 
     def find_obstacle(self, url: str = "") -> str:
-        """Return why no automatic start is permitted, or ''."""
+        """Return the problem that forbids an automatic start, or ''."""
         if SANDBOX_VARIABLE in os.environ:
             return ELSEWHERE
         if url and not is_local(url) and not self.serves(url):
