@@ -10,7 +10,7 @@ from tests.clients.agents import AGENTS, shell
 from tests.clients.test_terminals import SCREENS
 
 from claudebench.agents.domains.usage.overdue import LATE_S
-from claudebench.agents.domains.usage.uncounted import NO_HOOK_YET
+from claudebench.agents.domains.usage.uncounted import NO_HOOK_YET, describe_reason
 from claudebench.agents.protocol.transcripts import MISSING
 from claudebench.testing import eventually
 
@@ -59,7 +59,7 @@ async def test_an_agent_without_a_transcript_is_reported(
 
         api = await user.run(agent, shell(agent, "true"), until_reported, shell(agent, "echo $((6 * 7))-works"))
 
-        assert await list_reasons(client) == [MISSING]
+        assert await list_reasons(client) == [describe_reason(MISSING)]
     assert "42-works" in api.results[1]
 
 

@@ -14,7 +14,7 @@ from tests.clients.test_confined_agents import OPTIONS
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository
 
-from claudebench.agents.domains.usage.uncounted import POLLING
+from claudebench.agents.domains.usage.uncounted import POLLING, describe_reason
 from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
@@ -46,7 +46,7 @@ async def test_a_polling_session_is_reported(user: User, server: Server) -> None
     async with server.client() as client, user.start("codex", LONG_COMMAND) as session:
         session.api.steps.append(partial(add_polls, session.api))
 
-        assert await eventually(partial(list_reasons, client), timeout_s=60) == [POLLING]
+        assert await eventually(partial(list_reasons, client), timeout_s=60) == [describe_reason(POLLING)]
 
         session.api.steps.clear()
         await session.process.wait()

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from claudebench.errors import InvalidParams
 
-UNCOUNTED_PROGRAM = "it has run a task, and no model request was counted"  # a worker's reason for unknown usage
+UNCOUNTED_PROGRAM = "uncounted_program"  # a worker's code for unknown usage: a task ran without a counted request
 HALF_CENT = 0.005
 UNKNOWN = "unknown"
 # A number without a suffix needs at least four digits, because `3` alone might be meant as dollars.

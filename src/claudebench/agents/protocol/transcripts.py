@@ -33,7 +33,7 @@ TEXT_MAX = 200  # characters
 LISTED_MAX = 5_000  # folder entries in one search for transcripts
 LISTED_PER_FOLDER_MAX = 2_500  # so that a folder of tool results cannot use up the search
 FOLDERS_MAX = 200
-MISSING = "its transcript was not found"
+MISSING = "transcript_missing"  # a code for unknown usage; `agents/domains/usage/uncounted.py` has its sentence
 MODE_SEPARATOR = "+"
 PRICED_MODES = ("fast", "ultrafast", "priority", "flex")
 

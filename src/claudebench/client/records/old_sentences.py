@@ -38,3 +38,12 @@ SETBACK_NOTES = ("check failed", "conflict", "stopped")
 """The starts of a worker's note that is a setback."""
 QUESTION_ACTIVITY = "asks you: "
 """The start of a session's activity that is a question for its user."""
+USAGE_REASONS = {
+    "its transcript was not found": "transcript_missing",
+    "it runs on another machine, which has reported no counts": "remote",
+    "its transcript has no counts": "no_counts",
+    "it works, but has reported no counts": "not_reported",
+    "the requests of a subagent were not found": "subagents",
+    "it has run a task, and no model request was counted": "uncounted_program",
+}
+"""The code for why a usage row has no counts, by its reason."""

@@ -19,7 +19,14 @@ from tests.support.team import open_team
 from tests.support.timeouts import PATIENT_BUDGETS
 
 from claudebench.agents.domains.usage.overdue import CALLS_AFTER_COUNT_MAX, CALLS_MAX, SUBAGENT_CALLS_MAX
-from claudebench.agents.domains.usage.uncounted import NO_COUNTS, NO_HOOKS, NOT_REPORTED, REMOTE, SUBAGENTS
+from claudebench.agents.domains.usage.uncounted import (
+    NO_COUNTS,
+    NO_HOOKS,
+    NOT_REPORTED,
+    REMOTE,
+    SUBAGENTS,
+    describe_reason,
+)
 from claudebench.agents.protocol.transcripts import MISSING
 from claudebench.base.amounts import UNCOUNTED_PROGRAM
 from claudebench.testing import Server, eventually, serve
@@ -97,11 +104,11 @@ async def test_work_without_counts_is_reported_until_they_arrive(team: Team, tmp
     await send_mcp(team.agents, "gemini", "tools/call", name="next_task")
     await send_mcp(ada.agents, "cursor", "tools/call", name="next_task")
 
-    expected = [NO_COUNTS, MISSING, SUBAGENTS, NOT_REPORTED, REMOTE, NO_HOOKS, NO_HOOKS]
+    expected = [*map(describe_reason, (NO_COUNTS, MISSING, SUBAGENTS, NOT_REPORTED, REMOTE)), NO_HOOKS, NO_HOOKS]
     reasons = await eventually(partial(list_reasons, team, len(expected)))
     assert sorted(reasons.values()) == sorted(expected)
     notice = (await ephemeral.hook())["systemMessage"]
-    assert f"{MISSING}; let it save its session" in notice
+    assert f"{describe_reason(MISSING)}; let it save its session" in notice
     assert await ephemeral.hook() == {}
     for command in ("budget set", "usage"):
         assert notice in (await run_command(tmp_path, *command.split(), "--url", team.server.url)).err
@@ -109,7 +116,7 @@ async def test_work_without_counts_is_reported_until_they_arrive(team: Team, tmp
     updated.write(updated.line("c"))
     await updated.hook()
     await ephemeral.hook("SessionEnd", reason="other")
-    assert not {NO_COUNTS, MISSING}.intersection((await list_reasons(team)).values())
+    assert not {describe_reason(NO_COUNTS), describe_reason(MISSING)}.intersection((await list_reasons(team)).values())
     await team.operator.call("budget.set", day="none")
     assert await list_reasons(team) == {}
 
@@ -123,7 +130,7 @@ async def test_counts_that_stop_during_a_turn_are_reported(team: Team, tmp_path:
 
     await call_tools(agent, CALLS_AFTER_COUNT_MAX)
 
-    assert list((await eventually(partial(list_reasons, team))).values()) == [NO_COUNTS]
+    assert list((await eventually(partial(list_reasons, team))).values()) == [describe_reason(NO_COUNTS)]
 
 
 async def test_a_missing_price_matters_under_a_dollar_budget(team: Team, tmp_path: Path) -> None:
@@ -150,8 +157,12 @@ async def test_work_reports_a_program_without_counts(team: Team, tmp_path: Path)
 
     printed = await work(backlog, "--budget", "1M")
 
-    assert printed.index("unless it starts an agent") < printed.index("t-1") < printed.index(UNCOUNTED_PROGRAM)
-    assert list((await list_reasons(team)).values()) == [UNCOUNTED_PROGRAM]
+    assert (
+        printed.index("unless it starts an agent")
+        < printed.index("t-1")
+        < printed.index(describe_reason(UNCOUNTED_PROGRAM))
+    )
+    assert list((await list_reasons(team)).values()) == [describe_reason(UNCOUNTED_PROGRAM)]
 
 
 async def test_the_summary_includes_a_request_after_the_last_hook(team: Team, tmp_path: Path) -> None:
@@ -167,7 +178,7 @@ async def test_the_summary_includes_a_request_after_the_last_hook(team: Team, tm
     printed = await work(backlog)
 
     assert "this run: 245 tokens" in printed
-    assert UNCOUNTED_PROGRAM not in printed
+    assert describe_reason(UNCOUNTED_PROGRAM) not in printed
 
 
 async def work(backlog: Backlog, *options: str) -> str:

@@ -43,7 +43,7 @@ class UsageKey(NamedTuple):
     session: str = ""
     subagent: str = ""
     task: str = ""
-    unknown: str = ""  # if set, the row has no counts, and this is the reason
+    unknown: str = ""  # if set, the row has no counts, and this is the reason: a code or free text
 
 
 class UsageOwner(NamedTuple):

@@ -25,13 +25,23 @@ if TYPE_CHECKING:
     from claudebench.core.cluster.halts import Halts
     from claudebench.core.rpc.context import Caller
 
-REMOTE = "it runs on another machine, which has reported no counts"
-NO_COUNTS = "its transcript has no counts"
-NOT_REPORTED = "it works, but has reported no counts"
-SUBAGENTS = "the requests of a subagent were not found"
+# Codes for why usage is unknown. They are stored in usage rows. Any other reason is free text, which is only shown.
+REMOTE = "remote"
+NO_COUNTS = "no_counts"
+NOT_REPORTED = "not_reported"
+SUBAGENTS = "subagents"
+POLLING = "polling"
+REASON_TEXTS = {
+    MISSING: "its transcript was not found",
+    REMOTE: "it runs on another machine, which has reported no counts",
+    NO_COUNTS: "its transcript has no counts",
+    NOT_REPORTED: "it works, but has reported no counts",
+    SUBAGENTS: "the requests of a subagent were not found",
+    POLLING: "it keeps polling a running command, which no hook can deny",
+    UNCOUNTED_PROGRAM: "it has run a task, and no model request was counted",
+}
 NO_HOOKS = "it sends no hooks"
 NO_HOOK_YET = "it has sent no hook yet"
-POLLING = "it keeps polling a running command, which no hook can deny"
 NOTHING_COUNTED = (MISSING, REMOTE, NO_COUNTS, NOT_REPORTED)
 """Reasons for unknown usage that become obsolete once one of the session's requests has been counted."""
 PROVIDER_LIMIT = "set a spending limit at its model provider"
@@ -167,11 +177,16 @@ class UncountedAgents:
             workspace=entry.owner.workspace,
             feature="budget",
             subject=entry.owner.session or entry.owner.agent,
-            reason=reason,
+            reason=describe_reason(reason),
             remedy=remedy,
             is_expected=is_expected,
             member=entry.owner.member,
         )
+
+
+def describe_reason(reason: str) -> str:
+    """Return the sentence for a code of unknown usage, or a free-text reason unchanged."""
+    return REASON_TEXTS.get(reason, reason)
 
 
 def _describe_missing_hooks(session: SessionInfo, *, has_called_tool: bool) -> ProtectionGap | None:

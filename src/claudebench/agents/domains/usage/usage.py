@@ -8,7 +8,8 @@ from datetime import date, timedelta
 from claudebench.agents.domains.usage import model
 from claudebench.agents.domains.usage.prices import Prices
 from claudebench.agents.domains.usage.store import DAY_MS, SEEN_DAYS, UsageCounts, UsageKey, UsageStore, local_date
-from claudebench.agents.domains.usage.uncounted import NOTHING_COUNTED, UncountedAgents
+from claudebench.agents.domains.usage.uncounted import NOTHING_COUNTED, UncountedAgents, describe_reason
+from claudebench.client.records import old_sentences
 from claudebench.core.domains.tasks.model import task_number
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
@@ -53,7 +54,7 @@ async def report(
         if reported.input or reported.cache_read or reported.cache_write or reported.output:
             uncounted.note_request(key, has_price=microdollars is not None)
     if request.unknown:  # an empty row records the reason
-        key = key_by_subagent[""]._replace(unknown=request.unknown)
+        key = key_by_subagent[""]._replace(unknown=_upgrade_reason(request.unknown))
         rows.append((key, model.ReportedRequest(id="", at_ms=now_ms, model=""), 0))
         uncounted.note_unknown(key)
     limits = [
@@ -80,15 +81,21 @@ async def list_usage(request: model.ListUsage, context: Context, store: UsageSto
         is_visible = key.workspace == context.workspace or (
             request.all_workspaces and context.identity.may_use(key.workspace)
         )
+        reason = _upgrade_reason(key.unknown)
         # A row that states "nothing was counted" is obsolete once its session has counts.
-        is_obsolete = key.unknown in NOTHING_COUNTED and (key.workspace, key.session) in counted_sessions
+        is_obsolete = reason in NOTHING_COUNTED and (key.workspace, key.session) in counted_sessions
         if is_visible and not is_obsolete:
             group: dict[str, str] = {name: getattr(key, name) for name in request.by}
             row = groups[tuple(group.values())]
             row.group = group
-            _add_to_row(row, counts, key.unknown)
-            _add_to_row(total, counts, key.unknown)
+            _add_to_row(row, counts, describe_reason(reason))
+            _add_to_row(total, counts, describe_reason(reason))
     return model.UsageList(str(today), total, [groups[group] for group in sorted(groups)], limits)
+
+
+def _upgrade_reason(reason: str) -> str:
+    """Return the code for a sentence that an older version has stored or sent, or any other reason unchanged."""
+    return old_sentences.USAGE_REASONS.get(reason, reason)
 
 
 def _add_to_row(row: model.UsageRow, counts: UsageCounts, unknown_reason: str) -> None:
