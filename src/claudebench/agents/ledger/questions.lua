@@ -14,9 +14,10 @@ local function end_question(id, state, reason)
 end
 
 -- Ends a question that no longer needs an answer. Returns the event's position.
-local function close_question(id, i, reason)
+local function close_question(id, i, reason, is_in_dialog)
   end_question(id, 'closed', reason)
-  return emit('approval.closed', id, cjson.encode({instanceId = i, reason = reason}))
+  if is_in_dialog then redis.call('HSET', k_question(id), 'inDialog', 1) end
+  return emit('approval.closed', id, cjson.encode({instanceId = i, reason = reason, inDialog = is_in_dialog or nil}))
 end
 
 -- Records that session i's tool call with this hash has received the answer. A one-time answer is then used up.

@@ -14,7 +14,6 @@ import tomlkit
 from rich.console import Console
 from rich.progress import Progress, SpinnerColumn, TextColumn
 
-from claudebench.agents.domains.hooks.questions import ANSWERED_THERE
 from claudebench.agents.guard.call_summary import call_from_summary
 from claudebench.agents.guard.conditions.command_patterns import wider_patterns
 from claudebench.agents.guard.engine import Guard
@@ -29,6 +28,7 @@ from claudebench.cli.guard.explain import show_params
 from claudebench.cli.guard.settings import change_user_rules, load_user_rules
 from claudebench.cli.parsing.options import EXISTING_FILE, example, json_option, server_options, with_client
 from claudebench.cli.parsing.values import parse_duration
+from claudebench.client.records import old_sentences
 from claudebench.core.log.position import parse_position
 from claudebench.errors import Unavailable
 
@@ -260,11 +260,15 @@ def recorded_questions(client: TerminalClient, workspace: str | None, after: str
                     question.state = payload["state"]
                     question.reason = payload["reason"]
                     question.answer_id = payload.get("remembered", {}).get("id", id_)
-                case "approval.closed", RecordedQuestion() as question if payload["reason"] == ANSWERED_THERE:
+                case "approval.closed", RecordedQuestion() as question if _was_answered_in_dialog(payload):
                     question.state = "denied"  # unless `hook.dialog_allowed` follows
                 case "hook.dialog_allowed", RecordedQuestion() as question:
                     question.state = "allowed"
         yield from questions.values()
+
+
+def _was_answered_in_dialog(closed: dict[str, Any]) -> bool:
+    return bool(closed.get("inDialog")) or closed["reason"] == old_sentences.ANSWERED_IN_DIALOG
 
 
 def _question_events(client: TerminalClient, after: str) -> list[Event]:

@@ -102,9 +102,11 @@ class AsyncApprovalCommands(AsyncCommandGroup):
             "approval.answer", AnsweredQuestion, options, id=id, decision=decision, scope=scope, reason=reason,
         )
 
-    async def close(self, id: str, reason: str, **options: Unpack[CallOptions]) -> Answer:
+    async def close(
+        self, id: str, reason: str, *, in_dialog: bool | None = None, **options: Unpack[CallOptions],
+    ) -> Answer:
         """Remove a question of this session from the queue, because the call has ended or was answered elsewhere."""
-        return await self._run("approval.close", Answer, options, id=id, reason=reason)
+        return await self._run("approval.close", Answer, options, id=id, reason=reason, inDialog=in_dialog)
 
     async def list(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> QuestionList:
         """List the tool calls that wait for a user's approval, oldest first."""

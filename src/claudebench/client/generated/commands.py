@@ -102,9 +102,9 @@ class ApprovalCommands(CommandGroup):
             "approval.answer", AnsweredQuestion, options, id=id, decision=decision, scope=scope, reason=reason,
         )
 
-    def close(self, id: str, reason: str, **options: Unpack[CallOptions]) -> Answer:
+    def close(self, id: str, reason: str, *, in_dialog: bool | None = None, **options: Unpack[CallOptions]) -> Answer:
         """Remove a question of this session from the queue, because the call has ended or was answered elsewhere."""
-        return self._run("approval.close", Answer, options, id=id, reason=reason)
+        return self._run("approval.close", Answer, options, id=id, reason=reason, inDialog=in_dialog)
 
     def list(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> QuestionList:
         """List the tool calls that wait for a user's approval, oldest first."""

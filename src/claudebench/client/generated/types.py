@@ -72,6 +72,8 @@ class Answer(ApiType, kw_only=True):
     """What the user wrote, or why the question was closed"""
     age_ms: int
     """How long an open question has waited"""
+    in_dialog: bool = False
+    """From `approval.close`: it was answered in the agent's dialog"""
 
 
 class AnswerInForce(ApiType, kw_only=True):

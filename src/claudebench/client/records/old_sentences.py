@@ -47,3 +47,5 @@ USAGE_REASONS = {
     "it has run a task, and no model request was counted": "uncounted_program",
 }
 """The code for why a usage row has no counts, by its reason."""
+ANSWERED_IN_DIALOG = "it was answered in the dialog of the agent"
+"""The reason of an `approval.closed` event that would now have `inDialog`."""

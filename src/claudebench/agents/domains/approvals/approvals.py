@@ -74,10 +74,11 @@ class ApprovalAnswered(EventPayload):
 
 
 class ApprovalClosed(EventPayload):
-    """Why nobody needs to answer any more."""
+    """Why nobody needs to answer any more. `inDialog` is set if the user has answered in the agent's own dialog."""
 
     instance_id: str
     reason: str
+    in_dialog: bool = False
 
 
 class ApprovalRevoked(EventPayload):
@@ -155,13 +156,13 @@ class QuestionStore:
         remembered = model.RememberedAnswer(answer_id.decode(), covers.decode()) if answer_id else UNSET
         return Change(position.decode(), model.AnsweredQuestion(request.id, state, request.reason, remembered))
 
-    async def close(self, origin: Origin, id_: str, reason: str) -> Change[model.Answer]:
+    async def close(self, origin: Origin, id_: str, reason: str, *, in_dialog: bool = False) -> Change[model.Answer]:
         """Remove a question from the queue, unless it was answered meanwhile.
 
         Raises:
             NotFound: the session of the actor has no such question.
         """
-        position, *answer = await self.connection.change(CLOSE, origin, id_, reason)
+        position, *answer = await self.connection.change(CLOSE, origin, id_, reason, int(in_dialog))
         return Change(position.decode(), _parse_answer(*answer))
 
     async def revoke(self, origin: Origin, id_: str) -> Change[model.RevokedAnswer]:
@@ -222,8 +223,10 @@ class QuestionStore:
         ]
 
 
-def _parse_answer(id_: bytes, state: bytes, reason: bytes, age_ms: int) -> model.Answer:
-    return model.Answer(id_.decode(), cast("model.QuestionState", state.decode()), reason.decode(), age_ms)
+def _parse_answer(id_: bytes, state: bytes, reason: bytes, age_ms: int, in_dialog: int = 0) -> model.Answer:
+    return model.Answer(
+        id_.decode(), cast("model.QuestionState", state.decode()), reason.decode(), age_ms, bool(in_dialog)
+    )
 
 
 async def _locate(paths: list[str], caller: Caller, checkouts: CheckoutFinder) -> list[FileLocation]:
@@ -294,7 +297,9 @@ async def wait(
 @handler("approval.close", right="work", policy=UNLIMITED)
 async def close(request: model.CloseQuestion, context: Context, questions: QuestionStore) -> model.Answer:
     """Remove a question of this session from the queue, because the call has ended or was answered elsewhere."""
-    return context.record_change(await questions.close(context.origin(), request.id, request.reason))
+    return context.record_change(
+        await questions.close(context.origin(), request.id, request.reason, in_dialog=request.in_dialog)
+    )
 
 
 @handler("approval.answer", right="answer", policy=UNLIMITED)

@@ -51,6 +51,7 @@ class CloseQuestion(EmptyRequest):
 
     id: QuestionId
     reason: Annotated[str, Meta(min_length=1, max_length=200, description="Why nobody needs to answer any more")]
+    in_dialog: Annotated[bool, Meta(description="The user has answered in the agent's own dialog")] = False
 
 
 class Covers(msgspec.Struct):
@@ -76,7 +77,7 @@ class AskedCall(msgspec.Struct, rename="camel", kw_only=True):
     member: Annotated[str | UnsetType, Meta(description="Whose agent asks, unless it is the owner's")] = UNSET
 
 
-class Answer(msgspec.Struct, rename="camel"):
+class Answer(msgspec.Struct, rename="camel", omit_defaults=True):
     """The answer to a question. While nobody has answered, the state is `open`.
 
     A remembered answer has the id `a-3` instead of `q-7`.
@@ -86,6 +87,7 @@ class Answer(msgspec.Struct, rename="camel"):
     state: QuestionState
     reason: Annotated[str, Meta(description="What the user wrote, or why the question was closed")]
     age_ms: Annotated[int, Meta(description="How long an open question has waited")]
+    in_dialog: Annotated[bool, Meta(description="From `approval.close`: it was answered in the agent's dialog")] = False
 
 
 class AnswerQuestion(EmptyRequest):

@@ -168,10 +168,10 @@ class CallQuestions:
         if tool_use_id and (context.identity.member, tool_use_id) in self._in_dialog:
             question, file = self._in_dialog.pop((context.identity.member, tool_use_id))
             with suppress(ClaudeBenchError):
-                ended = await context.commands.approval.close(question, reason=ANSWERED_THERE)
+                ended = await context.commands.approval.close(question, reason=ANSWERED_THERE, in_dialog=True)
                 if ended.state != "denied":
                     self._allowed_files.append(file)
-                return question if ended.reason == ANSWERED_THERE else ""
+                return question if ended.in_dialog else ""
         return ""
 
     async def _wait_for_answer(
@@ -208,13 +208,14 @@ class CallQuestions:
             if dialog.kind == "open":  # other agents repeat the call, and find the same question
                 answer = await context.commands.approval.close(answer.id, reason=DISCONNECTED)
         elif answer.state == "open" and (dialog.kind != "none" or context.is_closed):
-            if not context.is_closed:
-                reason = "the agent asks in its own dialog"
-            elif dialog.kind == "open":
+            in_dialog = context.is_closed and dialog.kind == "open"
+            if in_dialog:
                 reason = ANSWERED_THERE
-            else:
+            elif context.is_closed:
                 reason = STOPPED
-            answer = await context.commands.approval.close(answer.id, reason=reason)
+            else:
+                reason = "the agent asks in its own dialog"
+            answer = await context.commands.approval.close(answer.id, reason=reason, in_dialog=in_dialog)
         return answer
 
     def _wait_max_ms(self, dialog: AgentDialog) -> int:
