@@ -311,6 +311,7 @@ class App:
             __version__,
             services[Tailer].stats,
             self.count_connections,
+            durability_flaw=store.durability_flaw,
             health_checks={
                 "disk": store.disk_problem,
                 **self.record.checks,

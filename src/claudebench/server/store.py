@@ -20,7 +20,14 @@ from claudebench.core.rollback.witness_file import WITNESS_FILE, WitnessFile
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.factory import create_connection
-from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_loss, find_flaws, has_aof, read_infos
+from claudebench.core.store.requirements import (
+    NO_AOF,
+    DurabilityFlaw,
+    describe_loss,
+    find_durability_flaw,
+    find_flaws,
+    read_infos,
+)
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
@@ -63,6 +70,7 @@ class ServerStore:
     connection: Connection
     blocking: Connection
     durability: str
+    durability_flaw: DurabilityFlaw | None
     is_open: bool  # whether any local program can use the store
     halts_file: Path | None  # where the main process keeps a copy of the halts
 
@@ -108,8 +116,9 @@ class ServerStore:
         closing.push_async_callback(self.connection.close)
         infos = await read_infos(self.connection)
         self.durability = describe_loss(self._settings, infos)
+        self.durability_flaw = find_durability_flaw(self._settings, infos)
         self.is_open = _is_open(address, infos)
-        if self._settings.redis_url and not has_aof(infos):
+        if self.durability_flaw is DurabilityFlaw.NO_AOF:
             log.warning(NO_AOF, fix="set appendonly to yes in the store")
         await check_schema_version(self.connection)
         if self.blocking is not self.connection:
@@ -126,10 +135,14 @@ class ServerStore:
             flaws = await find_flaws(trial, self._settings)
         finally:
             await trial.close()
-        if LATE_STREAMS in flaws:
-            log.warning(LATE_STREAMS, fix=flaws.pop(LATE_STREAMS))
-        if flaws:
-            raise SettingsError(". Also, ".join(f"{flaw}; {fix}" for flaw, fix in flaws.items()))
+        obstacles = []
+        for flaw in flaws:
+            if flaw.prevents_start:
+                obstacles.append(f"{flaw.problem}; {flaw.fix}")
+            else:
+                log.warning(flaw.problem, fix=flaw.fix)
+        if obstacles:
+            raise SettingsError(". Also, ".join(obstacles))
 
     async def start_witness(self, servers: Servers, closing: AsyncExitStack) -> Witness:
         """Start and return the witness, which detects that the store has lost acknowledged writes.

@@ -196,8 +196,18 @@ class CheckoutProtection(msgspec.Struct, rename="camel", frozen=True, kw_only=Tr
     left_out: Annotated[list[LeftOutFolder], Meta(description="At most 20 folders")] = []
 
 
+class UndoDiagnosis(msgspec.Struct):
+    """A problem of the snapshots, and what to do about it."""
+
+    cause: str
+    remedy: str
+
+    def describe(self) -> str:
+        return f"{self.cause}; {self.remedy}" if self.remedy else self.cause
+
+
 class UndoStatus(msgspec.Struct, rename="camel", kw_only=True):
-    """The state of the snapshots on the server's machine. Each entry of `problems` includes a remedy."""
+    """The state of the snapshots on the server's machine. `problems` has each of the `diagnoses` as one line."""
 
     is_on: bool
     is_local: Annotated[bool, Meta(description="Whether the caller is the server's user, on the server's machine")]
@@ -206,3 +216,4 @@ class UndoStatus(msgspec.Struct, rename="camel", kw_only=True):
     bytes_max: int
     days: int
     problems: list[str]
+    diagnoses: list[UndoDiagnosis] = []

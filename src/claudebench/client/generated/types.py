@@ -845,6 +845,9 @@ class Health(ApiType, kw_only=True):
     is wrong, what still works and what to do. `paused` is the reason why webhooks, subscribers and schedules are
     paused; `delivery.resume` starts them. `backlog` describes tasks that have waited long without a suitable instance.
     They do not change `status`: an agent may start later.
+
+    In `reasons`, a command to run is in backticks. `durability_flaw` is set if `durability` reports a weakness that the
+    operator should correct.
     """
 
     status: KnownValues["degraded", "healthy", "unhealthy"]
@@ -854,6 +857,7 @@ class Health(ApiType, kw_only=True):
     version: str = ""
     paused: str = ""
     backlog: str = ""
+    durability_flaw: KnownValues["few_replicas", "no_aof"] | None = None
 
 
 class HeartbeatResult(ApiType, kw_only=True):
@@ -2437,6 +2441,13 @@ class TurnAdvice(ApiType, kw_only=True):
     advice: str
 
 
+class UndoDiagnosis(ApiType, kw_only=True):
+    """A problem of the snapshots, and what to do about it."""
+
+    cause: str
+    remedy: str
+
+
 class UndoDiff(ApiType, kw_only=True):
     """What the calls have changed, as a unified diff. It is cut off after 1 MB."""
 
@@ -2463,7 +2474,7 @@ class UndoPlan(ApiType, kw_only=True):
 
 
 class UndoStatus(ApiType, kw_only=True):
-    """The state of the snapshots on the server's machine. Each entry of `problems` includes a remedy."""
+    """The state of the snapshots on the server's machine. `problems` has each of the `diagnoses` as one line."""
 
     is_on: bool
     is_local: bool
@@ -2473,6 +2484,7 @@ class UndoStatus(ApiType, kw_only=True):
     bytes_max: int
     days: int
     problems: list[str]
+    diagnoses: list[UndoDiagnosis] = []
 
 
 class UndoStep(ApiType, kw_only=True):

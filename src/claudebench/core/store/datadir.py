@@ -221,12 +221,12 @@ class DataDir:
         except FileNotFoundError:
             return
         except (ValueError, KeyError, TypeError, IsADirectoryError) as error:
-            raise IncompatibleStore(_damaged_message(self.path / "engine.json", engine)) from error
+            raise _damaged_error(self.path / "engine.json", engine) from error
         writer = f"{name} {'.'.join(map(str, version))}"
         if name != engine.name:
-            raise IncompatibleStore(_wrong_engine_message(self.path, writer, name, engine))
+            raise _wrong_engine_error(self.path, writer, name, engine)
         if engine.version[:2] < version[:2]:
-            raise IncompatibleStore(_old_engine_message(self.path, writer, engine))
+            raise _old_engine_error(self.path, writer, engine)
 
     def check_complete(self) -> None:
         """Check that no file is missing; the engine would start with an empty store and overwrite the rest.
@@ -235,7 +235,7 @@ class DataDir:
             SettingsError: a file is missing.
         """
         if missing := self._missing_files():
-            raise SettingsError(_missing_files_message(self.path, missing, self._manifest_command()))
+            raise _missing_files_error(self.path, missing, self._manifest_command())
 
     def _manifest_command(self) -> str:
         """Return the command that writes a missing manifest, or '' if the files do not determine its content."""
@@ -317,29 +317,40 @@ def _has_data(path: Path) -> bool:
     return ".1.base." not in path.name and path.stat().st_size > 0
 
 
-def _damaged_message(path: Path, engine: StoreEngine) -> str:
-    return f"{path} is damaged. If {engine} wrote this data, run `mv {path} {path}.damaged` and start again"
+# In the following errors, `fix` is the command that `claudebench doctor` offers.
 
 
-def _missing_files_message(path: Path, missing: list[str], manifest_command: str) -> str:
+def _damaged_error(path: Path, engine: StoreEngine) -> IncompatibleStore:
+    fix = f"mv {path} {path}.damaged"
+    return IncompatibleStore(f"{path} is damaged. If {engine} wrote this data, run `{fix}` and start again", fix=fix)
+
+
+def _missing_files_error(path: Path, missing: list[str], manifest_command: str) -> SettingsError:
     rewrite = f"If only this file was lost, write it again: `{manifest_command}`. " if manifest_command else ""
-    return (
+    move_command = f"mv {path} {path}.lost"
+    return SettingsError(
         f"{path} is incomplete: {', '.join(missing)} is missing. {rewrite}Restore {path}/{APPEND_ONLY} from a backup, "
-        f"or start with an empty directory: `mv {path} {path}.lost`"
+        f"or start with an empty directory: `{move_command}`",
+        fix=manifest_command or move_command,
     )
 
 
-def _wrong_engine_message(path: Path, writer: str, name: str, engine: StoreEngine) -> str:
-    return (
+def _wrong_engine_error(path: Path, writer: str, name: str, engine: StoreEngine) -> IncompatibleStore:
+    fix = f"{name}-server {path}/store.conf"
+    return IncompatibleStore(
         f"{path} was last written by {writer}, but only {engine} is installed, which may not read it. To keep the "
-        f"data, run `{name}-server {path}/store.conf` and `claudebench up --redis-url unix://{path}/store.sock`. "
-        "To start with an empty store, run `claudebench up --data-dir OTHER`"
+        f"data, run `{fix}` and `claudebench up --redis-url unix://{path}/store.sock`. "
+        "To start with an empty store, run `claudebench up --data-dir OTHER`",
+        fix=fix,
     )
 
 
-def _old_engine_message(path: Path, writer: str, engine: StoreEngine) -> str:
-    upgrade = "Update ClaudeBench" if engine.name == "valkey" else "Run `apt install --only-upgrade redis-server`"
-    return (
+def _old_engine_error(path: Path, writer: str, engine: StoreEngine) -> IncompatibleStore:
+    empty_command = "claudebench up --data-dir OTHER"
+    upgrade_command = "" if engine.name == "valkey" else "apt install --only-upgrade redis-server"
+    upgrade = f"Run `{upgrade_command}`" if upgrade_command else "Update ClaudeBench"
+    return IncompatibleStore(
         f"{path} was last written by {writer}; the installed {engine} is older and may not read it. {upgrade}, "
-        "or start with an empty store: `claudebench up --data-dir OTHER`"
+        f"or start with an empty store: `{empty_command}`",
+        fix=upgrade_command or empty_command,
     )

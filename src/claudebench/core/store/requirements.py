@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from enum import StrEnum
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from claudebench.core.store.connection import count_replicas, parse_info
 from claudebench.errors import Internal, Unavailable
@@ -19,13 +20,27 @@ NO_EVICTION: Final = "set maxmemory-policy to noeviction"
 UNSYNCED_AOF: Final = "a power loss can destroy the changes that are not yet on disk (appendfsync)"
 NO_AOF: Final = "without an append-only file, a restart destroys all changes since the last snapshot"
 FEW_REPLICAS: Final = "No change succeeds, because fewer replicas are connected than --confirm-replicas"
-LATE_STREAMS: Final = "the store refuses CLIENT ID, so a new event stream can start 0.2 s late"
 # Command to try -> the problem if the store refuses it, and the ACL rules that permit it.
 TRIALS: Final = {
     "PUBLISH cb:{_}:trial 1": ("the store refuses PUBLISH, so servers cannot reach each other", "&cb:* +@pubsub"),
-    "CLIENT ID": (LATE_STREAMS, "+client|id"),
+    "CLIENT ID": ("the store refuses CLIENT ID, so a new event stream can start 0.2 s late", "+client|id"),
     "WAIT 0 1": ("the store refuses WAIT, which --confirm-replicas needs", "+wait"),
 }
+
+
+class StoreFlaw(NamedTuple):
+    """A problem in the configuration of an external store."""
+
+    problem: str
+    fix: str
+    prevents_start: bool = True
+
+
+class DurabilityFlaw(StrEnum):
+    """A weakness of an external store that its operator should correct."""
+
+    NO_AOF = "no_aof"
+    FEW_REPLICAS = "few_replicas"
 
 
 async def read_infos(connection: Connection) -> list[dict[str, str]]:
@@ -33,11 +48,11 @@ async def read_infos(connection: Connection) -> list[dict[str, str]]:
     return [parse_info(await primary.command(*command)) for primary in connection.primaries]
 
 
-async def find_flaws(connection: Connection, settings: Settings) -> dict[str, str]:
-    """Return the problems of all primaries with their remedies. All but `LATE_STREAMS` prevent a server's start."""
-    flaws = {}
+async def find_flaws(connection: Connection, settings: Settings) -> list[StoreFlaw]:
+    """Return the problems of all primaries."""
+    flaws = []
     if eviction := find_eviction(await read_infos(connection)):
-        flaws[eviction] = NO_EVICTION
+        flaws.append(StoreFlaw(eviction, NO_EVICTION))
     is_needed = {"CLIENT ID": not connection.is_cluster, "WAIT 0 1": settings.confirm_replicas > 0}
     for command, (problem, rules) in TRIALS.items():
         if not is_needed.get(command, True):
@@ -48,7 +63,8 @@ async def find_flaws(connection: Connection, settings: Settings) -> dict[str, st
         except (Internal, Unavailable) as error:
             if error.data.get("reason") not in {None, "login"}:  # an unknown command, or a missing permission
                 raise
-            flaws[problem] = f"grant {rules} to the user in redis_url"
+            fix = f"grant {rules} to the user in redis_url"
+            flaws.append(StoreFlaw(problem, fix, prevents_start=command != "CLIENT ID"))
     return flaws
 
 
@@ -64,6 +80,17 @@ def find_eviction(infos: list[dict[str, str]]) -> str:
 def has_aof(infos: list[dict[str, str]]) -> bool:
     """Return whether every primary writes an append-only file."""
     return all(info.get("aof_enabled") == "1" for info in infos)
+
+
+def find_durability_flaw(settings: Settings, infos: list[dict[str, str]]) -> DurabilityFlaw | None:
+    """Return the first weakness among those that `describe_loss` reports, or None."""
+    if not settings.redis_url:
+        return None
+    if not has_aof(infos):
+        return DurabilityFlaw.NO_AOF
+    if settings.confirm_replicas > min(map(count_replicas, infos)):
+        return DurabilityFlaw.FEW_REPLICAS
+    return None
 
 
 def describe_loss(settings: Settings, infos: list[dict[str, str]]) -> str:

@@ -257,7 +257,7 @@ async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) 
     """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""
     folder = snapshots.folder
     limits = snapshots.limits
-    problems = await _diagnose(snapshots) if snapshots.is_on and folder.exists() else []
+    diagnoses = await _diagnose(snapshots) if snapshots.is_on and folder.exists() else []
     size = 0
     for path in folder.rglob("*"):
         with suppress(FileNotFoundError):
@@ -271,26 +271,31 @@ async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) 
         bytes=size,
         bytes_max=limits.bytes,
         days=limits.days,
-        problems=problems,
+        problems=[diagnosis.describe() for diagnosis in diagnoses],
+        diagnoses=diagnoses,
     )
 
 
-async def _diagnose(snapshots: Snapshots) -> list[str]:
-    """Test the snapshot process with a request, and return each problem in the form `PROBLEM; REMEDY`."""
+async def _diagnose(snapshots: Snapshots) -> list[model.UndoDiagnosis]:
+    """Test the snapshot process with a request, and return the problems."""
     try:
         checkouts = await asyncio.wait_for(snapshots.request("list_protection"), 2 * model.WAIT_S)
     except TimeoutError:
-        return [f"the snapshot process {snapshots.pid} does not reply; kill it, and the next call starts another"]
+        cause = f"the snapshot process {snapshots.pid} does not reply"
+        return [model.UndoDiagnosis(cause, "kill it, and the next call starts another")]
     except ClaudeBenchError as error:
-        return [f"{error.message}; remove the cause, or delete {snapshots.folder} to start again"]
+        return [model.UndoDiagnosis(error.message, f"remove the cause, or delete {snapshots.folder} to start again")]
 
-    problems = [gap.describe() for checkout in checkouts for gap in describe_gaps(checkout) if not gap.is_expected]
+    gaps = [gap for checkout in checkouts for gap in describe_gaps(checkout) if not gap.is_expected]
+    diagnoses = [model.UndoDiagnosis(f"{gap.headline}: {gap.reason}", gap.remedy) for gap in gaps]
     damage_marker = snapshots.folder / model.DAMAGED
     if damage_marker.exists():
-        problems.append(f"the snapshots were damaged, so earlier calls cannot be undone; delete {damage_marker}")
+        cause = "the snapshots were damaged, so earlier calls cannot be undone"
+        diagnoses.append(model.UndoDiagnosis(cause, f"delete {damage_marker}"))
     if snapshots.failure and monotonic() - snapshots.failed_s < SHOWN_S:
-        problems.append(f"the snapshot process was restarted: {snapshots.failure}; act only if it repeats")
-    return problems
+        cause = f"the snapshot process was restarted: {snapshots.failure}"
+        diagnoses.append(model.UndoDiagnosis(cause, "act only if it repeats"))
+    return diagnoses
 
 
 async def _build_selection(

@@ -14,7 +14,14 @@ from claudebench.client.address import find_own_server
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.factory import create_connection
-from claudebench.core.store.requirements import describe_loss, find_flaws, read_infos
+from claudebench.core.store.requirements import (
+    DurabilityFlaw,
+    StoreFlaw,
+    describe_loss,
+    find_durability_flaw,
+    find_flaws,
+    read_infos,
+)
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
@@ -31,13 +38,14 @@ STORE_WITHIN_S = 3.0
 
 @dataclass(frozen=True, slots=True)
 class StoreFacts:
-    """What `doctor` has measured of a running store. `flaws` maps each configuration problem to its fix."""
+    """What `doctor` has measured of a running store."""
 
     engine: str
     latency_ms: float
     clock_ahead_s: float
-    flaws: dict[str, str]
+    flaws: list[StoreFlaw]
     durability: str
+    durability_flaw: DurabilityFlaw | None
 
 
 def _load_settings() -> Settings:
@@ -102,7 +110,14 @@ async def _read_store_facts(address: StoreAddress, settings: Settings) -> StoreF
         flaws = await find_flaws(connection, settings)
         name = "valkey" if "valkey_version" in infos[0] else "redis"
         version = ".".join(map(str, connection.version))
-        return StoreFacts(f"{name} {version}", latency_s * 1e3, ahead_s, flaws, describe_loss(settings, infos))
+        return StoreFacts(
+            f"{name} {version}",
+            latency_s * 1e3,
+            ahead_s,
+            flaws,
+            describe_loss(settings, infos),
+            find_durability_flaw(settings, infos),
+        )
     finally:
         await connection.close()
 

@@ -136,7 +136,7 @@ def check_data(installation: Installation) -> Finding:
     except ClaudeBenchError as failure:
         if holder and holder.store_socket:  # a store that still runs can write its files again
             return error(failure.message, f"redis-cli -s {holder.store_socket} BGREWRITEAOF, before the server stops")
-        return error(failure.message, quoted_command(failure.message))
+        return error(failure.message, str(failure.data.get("fix", "")))
     damage = directory.find_aof_damage() if holder is None else None  # a running store is still writing the file
     if damage:
         return error(f"{damage}; truncating the file there loses all later changes", _truncate_command(damage))
@@ -148,13 +148,6 @@ def _truncate_command(damage: AofDamage) -> str:
     folder = shlex.quote(str(damage.path.parent))
     file = shlex.quote(damage.path.name)
     return f"cp -r {folder} {folder}.damaged && head -c {damage.valid_bytes} {folder}.damaged/{file} > {folder}/{file}"
-
-
-def quoted_command(message: str) -> str:
-    """Return the command that an error message suggests in backticks, or ''."""
-    _, _, rest = message.partition("`")
-    command, _, _ = rest.partition("`")
-    return command
 
 
 def check_lock(installation: Installation) -> Finding:

@@ -12,9 +12,9 @@ from claudebench.cli.caller import default_workspace
 from claudebench.cli.parsing.options import OWN_SERVER
 from claudebench.cli.screen.pages import halted_agents, resume_command
 from claudebench.cli.setup.doctor.finding import Finding, error, ok, warning
-from claudebench.cli.setup.doctor.local_checks import MB, quoted_command
+from claudebench.cli.setup.doctor.local_checks import MB
 from claudebench.core.store.engine import check_jemalloc, find_engine
-from claudebench.core.store.requirements import FEW_REPLICAS, LATE_STREAMS, NO_AOF, describe_loss
+from claudebench.core.store.requirements import DurabilityFlaw, describe_loss
 from claudebench.errors import ClaudeBenchError, Unauthorized, Unavailable, count_noun
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ def check_server(installation: Installation) -> Finding:
         # The server is unhealthy. Offer the commands that its reasons quote as the fix, except the doctor itself.
         commands = []
         for reason in reasons:
-            command = quoted_command(reason)
+            command = _quoted_command(reason)
             if command and not command.startswith("claudebench doctor"):
                 commands.append(installation.client_command(command))
         return error(" ".join(reasons), "; ".join(commands) or f"curl {url}/health")
@@ -61,6 +61,13 @@ def check_server(installation: Installation) -> Finding:
         message = f"{url} runs version {health.version}, but {__version__} is installed"
         return warning(message, "install the same version here and there, and restart the server")
     return ok(f"{url} is {health.status}")
+
+
+def _quoted_command(reason: str) -> str:
+    """Return the first command in a reason of `system.health`, which marks commands with backticks, or ''."""
+    _, _, rest = reason.partition("`")
+    command, _, _ = rest.partition("`")
+    return command
 
 
 def check_halts(installation: Installation) -> Finding:
@@ -130,7 +137,7 @@ def _describe_unserved(queue: UnservedTasks, workspace: str) -> Finding:
 
 
 def check_undo(installation: Installation) -> Finding:
-    """Report the disk usage of the undo snapshots, or their problems, which the server words as `PROBLEM; FIX`."""
+    """Report the disk usage of the undo snapshots, or their problems."""
     try:
         status = installation.connect().undo.status()
     except Unavailable:
@@ -142,13 +149,9 @@ def check_undo(installation: Installation) -> Finding:
     if not status or not status.is_local:
         return ok("no undo with a server on another machine, or of another user")
     if status.problems:
-        problems = []
-        fixes = []
-        for message in status.problems:
-            problem, _, fix = message.rpartition("; ")
-            problems.append(problem)
-            fixes.append(fix)
-        return warning("; ".join(problems), "; ".join(dict.fromkeys(fixes)))
+        causes = [diagnosis.cause for diagnosis in status.diagnoses] or status.problems  # an older server has none
+        remedies = dict.fromkeys(diagnosis.remedy for diagnosis in status.diagnoses)
+        return warning("; ".join(causes), "; ".join(remedies))
     used = f"{status.bytes / MB:,.1f} of at most {status.bytes_max / MB:,.0f} MB in {status.folder}"
     return ok(f"{'on' if status.is_on else 'off'}; {used}, kept for {count_noun(status.days, 'day')}")
 
@@ -183,24 +186,29 @@ def check_store(installation: Installation) -> Finding:
         fix = "claudebench config show, to check redis_url" if is_external else "claudebench restart"
         return error(store.message, fix)
     if flaws := store.flaws:
-        is_serious = any(flaw != LATE_STREAMS for flaw in flaws)
-        return Finding("error" if is_serious else "warning", "; ".join(flaws), fix="; ".join(flaws.values()))
+        is_serious = any(flaw.prevents_start for flaw in flaws)
+        message = "; ".join(flaw.problem for flaw in flaws)
+        return Finding("error" if is_serious else "warning", message, fix="; ".join(flaw.fix for flaw in flaws))
     return ok(f"{store.engine} answers in {store.latency_ms:.1f} ms{note}")
 
 
 def check_durability(installation: Installation) -> Finding:
     """Report how much data a crash or a failover can lose."""
+    flaw: str | None
     # Ask the server first, because its options can differ from the local settings.
     try:
-        message = installation.health.durability
+        health = installation.health
+        message = health.durability
+        flaw = health.durability_flaw
     except ClaudeBenchError:
         store = installation.store
         if isinstance(store, ClaudeBenchError):
             return warning("unknown, because the store does not answer")
         message = store.durability if store else describe_loss(installation.settings, infos=[])
-    if NO_AOF in message:
+        flaw = store.durability_flaw if store else None
+    if flaw == DurabilityFlaw.NO_AOF:
         return warning(message, "set appendonly to yes in the store")
-    if FEW_REPLICAS in message:
+    if flaw == DurabilityFlaw.FEW_REPLICAS:
         return error(message, "start the missing replica, or restart all servers with a lower --confirm-replicas")
     return ok(message)
 

@@ -17,7 +17,14 @@ from msgspec import UNSET
 
 from claudebench.core.cluster.servers import server_of
 from claudebench.core.domains.system import model
-from claudebench.core.store.requirements import NO_EVICTION, describe_loss, find_eviction, read_infos
+from claudebench.core.store.requirements import (
+    NO_EVICTION,
+    DurabilityFlaw,
+    describe_loss,
+    find_durability_flaw,
+    find_eviction,
+    read_infos,
+)
 from claudebench.core.telemetry.histogram import Histogram, HistogramCounts
 from claudebench.errors import ClaudeBenchError
 
@@ -158,6 +165,7 @@ class MetricsCollector:
     feed_stats: FeedStats  # counters of the events sent to WebSockets and event streams
     sockets_open: Callable[[], Counter[str]] = Counter
     registry: HandlerRegistry | None = None
+    durability_flaw: DurabilityFlaw | None = None
     memory_bytes: int = 0  # the store's memory, not the server's
     memory_max_bytes: int = 0
     has_aof: bool = False
@@ -184,6 +192,7 @@ class MetricsCollector:
             raise
         self.connection.idle.observe(infos, requested_s)
         self.durability = describe_loss(self.settings, infos)
+        self.durability_flaw = find_durability_flaw(self.settings, infos)
         self.eviction_problem = find_eviction(infos)
         fullest = max(infos, key=_used_share)
         was_low = self.is_memory_low

@@ -11,6 +11,7 @@ from claudebench.base.identity import Right
 from claudebench.core.log.event import Position
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.rpc.empty_request import EmptyRequest
+from claudebench.core.store.requirements import DurabilityFlaw
 
 After = Annotated[Position, Meta(description="Start after this log position; default: at the oldest event")]
 HealthStatus = Literal["healthy", "degraded", "unhealthy"]
@@ -18,7 +19,7 @@ FOR_OPERATOR = "There is a problem. The operator of the server can read its deta
 """What members read instead of a text that can name paths of the server's machine, or other workspaces."""
 
 
-class Health(msgspec.Struct, omit_defaults=True):
+class Health(msgspec.Struct, rename="camel", omit_defaults=True):
     """The health of the server and its services.
 
     `status` is `unhealthy` if the store does not answer, and `degraded` if any other service has a problem.
@@ -27,6 +28,9 @@ class Health(msgspec.Struct, omit_defaults=True):
     is wrong, what still works and what to do. `paused` is the reason why webhooks, subscribers and schedules are
     paused; `delivery.resume` starts them. `backlog` describes tasks that have waited long without a suitable instance.
     They do not change `status`: an agent may start later.
+
+    In `reasons`, a command to run is in backticks. `durabilityFlaw` is set if `durability` reports a weakness that the
+    operator should correct.
     """
 
     status: HealthStatus
@@ -36,6 +40,7 @@ class Health(msgspec.Struct, omit_defaults=True):
     version: str = ""
     paused: str = ""
     backlog: str = ""
+    durability_flaw: DurabilityFlaw | None = None
 
 
 class GetWorkspace(msgspec.Struct, forbid_unknown_fields=True):

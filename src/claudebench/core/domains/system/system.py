@@ -59,6 +59,7 @@ async def health(
         collector.version,
         paused=pause.state.reason,
         backlog=collector.backlog_problem(who),
+        durability_flaw=collector.durability_flaw,
     )
 
 
