@@ -575,6 +575,7 @@ def _python_events(path: Path) -> set[str]:
 
 
 def _errors_page() -> str:
+    subjects = ", ".join(map(_code, get_args(errors.ErrorSubject)))
     introduction = (
         "Every error has a `data.outcome` field that tells you whether the command took effect. `not_done` means that "
         "nothing changed, and `done` means that the change was made.\n\n"
@@ -584,7 +585,10 @@ def _errors_page() -> str:
         "`POST /rpc` returns command errors with HTTP status 200. Plain HTTP endpoints use the status in the table, "
         "and an `application/problem+json` body with the same `code` and `outcome`.\n\n"
         "The server rejects some requests before it reads the command, with status 403 (Host or Origin not allowed), "
-        "405 (method not allowed), 413 (body over 1 MiB) or 415 (Content-Type is not JSON)."
+        "405 (method not allowed), 413 (body over 1 MiB) or 415 (Content-Type is not JSON).\n\n"
+        "Some errors have a `data.about` field. It names what was not found, which token is needed, or what is "
+        "outdated (`state`, a shared value) or unreachable (`store_address`). Use it instead of the message, whose "
+        f"wording can change. Its values are: {subjects}."
     )
     tree = ((_code(each.__name__), each.code, each.status, _docstring(each)) for each in errors.API_ERRORS)
     at_start = (

@@ -13,6 +13,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
 Outcome = Literal["done", "not_done", "unknown"]
+ErrorSubject = Literal[
+    "agent", "batch", "circuit", "command", "schedule", "task", "webhook", "workspace",
+    "token", "operator_token", "state", "store_address",
+]  # fmt: skip
+"""The values of `data.about`, from which the command line chooses a hint. Lua scripts use them too."""
 
 
 class ClaudeBenchError(Exception):
@@ -21,12 +26,16 @@ class ClaudeBenchError(Exception):
     code: ClassVar[int] = -32603
     status: ClassVar[int] = 500
 
-    def __init__(self, message: str = "", *, outcome: Outcome = "not_done", **data: object) -> None:
+    def __init__(
+        self, message: str = "", *, outcome: Outcome = "not_done", about: ErrorSubject | None = None, **data: object
+    ) -> None:
         """Create an error; `data` becomes `error.data` of the reply, without the fields that are None."""
         super().__init__(message or (self.__doc__ or "").strip())
         self.outcome: Outcome = outcome
         self.trace_id = ""  # set by a client: what `claudebench server trace` shows of the failed call
         self.data = {name: value for name, value in data.items() if value is not None}
+        if about:
+            self.data["about"] = about
 
     @property
     def message(self) -> str:

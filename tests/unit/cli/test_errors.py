@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+from typing import get_args
+
+import claudebench
 from claudebench.cli.output.errors import format_error
 from claudebench.core.resilience.circuit import circuit_open
 from claudebench.core.resilience.local import rate_limited
-from claudebench.errors import Internal, Unavailable
+from claudebench.errors import ErrorSubject, Internal, Unavailable
 
 
 def test_an_unreachable_store_has_a_next_step() -> None:
@@ -32,3 +37,13 @@ def test_an_unexpected_error_leads_to_its_trace() -> None:
     error.trace_id = "4bf92f3577b34da6a3ce929d0e0e4736"
 
     assert "claudebench server trace 4bf92f3577b3" in format_error(error)
+
+
+def test_scripts_name_only_known_subjects() -> None:
+    """Each `about` of an error in a Lua script, which mypy cannot check, is a literal of `ErrorSubject`."""
+    scripts = Path(claudebench.__file__).parent.rglob("*.lua")
+    source = "\n".join(script.read_text(encoding="utf-8") for script in scripts)
+    used = set(re.findall(r"'about',\s*([^\s,)]+)", source))
+
+    assert "'task'" in used
+    assert used <= {f"'{subject}'" for subject in get_args(ErrorSubject)}

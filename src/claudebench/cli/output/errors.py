@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -14,6 +14,7 @@ from claudebench.cli.output import with_workspace
 from claudebench.errors import (
     ClaudeBenchError,
     Conflict,
+    ErrorSubject,
     Internal,
     InvalidParams,
     NotFound,
@@ -36,7 +37,7 @@ UNREACHABLE = 3
 NOT_FOUND = 4
 CONFLICT = 5
 EXIT_CODES = {InvalidParams: USAGE, NotFound: NOT_FOUND, UnknownCommand: NOT_FOUND, Conflict: CONFLICT, Stale: CONFLICT}
-TOKEN_HINTS = {
+TOKEN_HINTS: dict[ErrorSubject, str] = {
     "token": "pass a token with --token-file or CLAUDEBENCH_TOKEN; the operator token is DATA_DIR/token",
     "operator_token": "pass it with --token-file DATA_DIR/token",
 }
@@ -70,7 +71,7 @@ OTHER_NAMES = {
 }  # fmt: skip
 """Names that new users guess, and the command to suggest. They are not aliases, so the guard need not know them."""
 REGISTER_HINT = "for example: claudebench command call system.register instanceId={} 'roles=[]'"
-HINTS = {
+HINTS: dict[ErrorSubject, str] = {
     "workspace": "to see the name of one, run in its repository: claudebench config workspace",
     "schedule": "list schedules with: claudebench schedule list",
     "batch": "a batch is deleted a day after its end",
@@ -174,7 +175,7 @@ def replace_tool_names(text: str) -> str:
 
 def _find_hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:
     """Return advice that follows from an error's type and data, or ''."""
-    about = str(data.get("about"))
+    about = cast("ErrorSubject", str(data.get("about")))  # a newer server may know more
     hint = HINTS.get(about, "")
     match error:
         case NotFound() if "instanceId" in data:

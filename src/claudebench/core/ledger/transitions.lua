@@ -70,9 +70,12 @@ end
 local function refuse_reopen(t, is_person)
   if refuse_retry(t) then return refuse_retry(t) end
   if not t.dead or is_person then return refuse_kind(t.sig) end
-  local token = calling_member() == '' and 'the operator token' or "the member's own token, not their agents' token"
-  local about = calling_member() == '' and 'operator_token' or 'token'
-  return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person', 'about', about)
+  if calling_member() == '' then
+    return refuse(UNAUTHORIZED, 'retrying a dead letter needs the operator token',
+      'reason', 'person', 'about', 'operator_token')
+  end
+  return refuse(UNAUTHORIZED, "retrying a dead letter needs the member's own token, not their agents' token",
+    'reason', 'person', 'about', 'token')
 end
 
 -- Starts a finished task afresh, and returns the event's position. Call refuse_reopen first.
