@@ -49,7 +49,10 @@ EVERYBODY = "all"
 RESERVED_NAMES = frozenset({OWNER, "operator", "claudebench"})
 """Names that no instance may have, in upper or lower case: its messages would pass for the owner's or the server's."""
 IN_WORKSPACE = " in "
-"""Joins a session and its workspace where another workspace names it. No instance has a space in its name."""
+"""Joins a session and its workspace where another workspace names it. No instance has a space in its name.
+
+It is a marker in stored leases, so do not reword it.
+"""
 
 
 class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):

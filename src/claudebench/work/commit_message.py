@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 LINE_LENGTH = 72
 FULL_LINE_LENGTH = 60  # a shorter line was broken on purpose, so the next one is not joined to it
 SUBJECT_LENGTH_MAX = 120  # a longer first line is prose
-FOLLOW_UP = " (follow-up)"
+FOLLOW_UP = " (follow-up)"  # a marker in the subjects of stored commits; do not reword it
 NEXT_MESSAGE = "\n\n[The next commit of this change:]\n\n"
 MESSAGE_CUT = "\n[The rest of this message is cut off]"
 REVISION = rf"(?P<change>[0-9a-f]{{{CHANGE_ID_LENGTH}}})\.(?P<revision>[1-9][0-9]{{0,5}})"

@@ -29,9 +29,12 @@ TAKEN_OVER: Final = "taken over"
 SUBMITTER_NAME = "takeover"  # of the worker that lands the work of a takeover
 SUBMITTER_PREFIX = f"{SUBMITTER_NAME}-"  # in its instance id
 CUT_MARK = "@@ The rest of this file's patch is cut off @@"
-"""The last line of a patch that is too long to store."""
+"""The last line of a patch that is too long to store. It is a marker in stored data, so do not reword it."""
 FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
-"""The line between the diffs of a change's commits. A file cannot imitate it, because its lines have a prefix."""
+"""The line between the diffs of a change's commits. A file cannot imitate it, because its lines have a prefix.
+
+It is a marker in stored data, so do not reword it.
+"""
 
 # Limits in bytes of JSON for what the server stores about a change.
 DIFF_BYTES_MAX = 900_000  # with the other details, this fits into one request of 1 MiB

@@ -17,9 +17,14 @@ FOLLOW = (
     "Act on this now. Where it differs from your task or from earlier instructions, the latest instruction counts. "
     "If you have reported to a worker with finish_task already, report again in full afterwards."
 )
-_HEADING = re.compile(r"claudebench\W{0,9}instruction\W{0,9}from", re.IGNORECASE)
+HEADING_START = "ClaudeBench: instruction from"
+_IMITATION = re.compile(r"\W{0,9}".join(re.findall(r"\w+", HEADING_START)), re.IGNORECASE)
 NO_TASKS = "There are none. Add work with add_tasks."
-"""The whole result of `list_tasks` for an empty list. The canary recognises a working tool by it."""
+"""The whole result of `list_tasks` for an empty list.
+
+It is a marker by which the canary recognises a working tool, also on a server of another version. Do not reword it:
+clients pass on only a tool's text, so there is no field for a code.
+"""
 
 
 def announce_instructions(code: str) -> str:
@@ -34,12 +39,12 @@ def frame_instruction(text: str, code: str = "", colleague: str = "") -> str:
     """Return an instruction under its heading. `colleague` is the task's user, if the agent belongs to another one."""
     author = f"{colleague}, whose task you work on" if colleague else "your user"
     proof = f", code {code}" if code else ""
-    return f"[ClaudeBench: instruction from {author}{proof}]\n{text}"
+    return f"[{HEADING_START} {author}{proof}]\n{text}"
 
 
 def without_headings(text: str) -> str:
     """Return somebody else's text with each imitation of an instruction's heading replaced."""
-    return _HEADING.sub("quoted text, not from", text)
+    return _IMITATION.sub("quoted text, not from", text)
 
 
 def describe_delivery(delivered: object) -> str:

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 WAIT_S = DEFAULT_TIMEOUTS.snapshot_s
 """How long a tool call waits at most for its snapshot."""
 # These stand in place of a request id in the messages that the snapshot process sends on its own.
-UNDO_MARK = "undo "  # part of the journal's format: it begins the summary of an undo, a row without an agent
+UNDO_MARK = "undo "
+"""Begins the summary of an undo, a row without an agent. It is a marker in stored journals, so do not reword it."""
 GAPS_REPORT = -1
 LOSS_REPORT = -2
 DAMAGED = "damaged"

@@ -309,7 +309,7 @@ def _task_fields(task: Task) -> dict[str, Any]:
     added = {}
     if task.status == "cancelled":
         shown.error = None
-        if task.error != "cancelled":  # the default reason adds nothing
+        if task.error != task.status:  # the default reason only repeats the status
             added["reason"] = task.error
     if work := _read_work(task):
         shown.result = None

@@ -21,7 +21,7 @@ UNIT = "claudebench.service"
 LABEL = "io.claudebench.server"
 SYSTEMCTL = ("systemctl", "--user")
 TIMEOUT_S = 30.0
-# Text that identifies a service file as one that ClaudeBench wrote.
+# Text that identifies a service file as one that ClaudeBench wrote. Installed files have it, so do not reword it.
 MARKS = ("Description=ClaudeBench, the server of the coding agents\n", f"<string>{LABEL}</string>")
 _UNIT_TEXT = """\
 [Unit]

@@ -305,7 +305,8 @@ def _describe_bounds(info: inspect.Type) -> Iterator[str]:
 def _show_value(value: bytes) -> str:
     """Return a short value as it was sent, and the kind and size of a long one."""
     kind = VALUE_NAMES.get(value[:1])
-    if kind in (None, "a text") and len(value) <= SHOWN_MAX:
+    is_container = value.startswith((b"{", b"["))
+    if not is_container and len(value) <= SHOWN_MAX:
         return value.decode(errors="replace")
     if kind is None:
         return "that number"

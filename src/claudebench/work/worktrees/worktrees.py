@@ -55,6 +55,7 @@ if TYPE_CHECKING:
 LOCK_CHECK_S = 0.1
 ERASER_CHECK_S = 0.5
 LISTING_BYTES_MAX = 500_000
+# These two messages are markers in stored commits, by which a takeover recognises them. Do not reword them.
 SAVE_MESSAGE = "Save the work"
 UPDATE_MESSAGE = f"Put the work on top of {LANDED}"
 SANDBOX_SWITCHED_OFF = b"[ClaudeBench: this task began in the sandbox. Its files now run with all your rights]\n"

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 AGENT = "opencode"
 PLUGIN = Path(__file__).with_name("plugin.js")
 FILE = "plugins/claudebench.js"
-MARK = "`claudebench init` installs this file"
+MARK = "`claudebench init` installs this file"  # a marker in installed copies of `PLUGIN`; do not reword it
 
 
 def user_files(home: Path, link: ServerLink) -> list[SettingsFile]:

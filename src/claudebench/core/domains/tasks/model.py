@@ -258,6 +258,7 @@ class TaskRetryRequest(TaskRequest):
 
 class TaskCancelRequest(TaskRequest):
     id: Id
+    # The default is the code of the status, which stands for "no reason" in stored tasks.
     reason: Annotated[Text, Meta(description="Reason, which becomes the error of the task")] = "cancelled"
 
 

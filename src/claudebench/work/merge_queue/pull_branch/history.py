@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.replay import Replayer
 
-TRIAL_MESSAGE = "Merge the pull request with its target"
+TRIAL_MESSAGE = "Merge the pull request with its target"  # a marker in stored commits; do not reword it
 FIXED_DATES = {"GIT_AUTHOR_DATE": "@0 +0000", "GIT_COMMITTER_DATE": "@0 +0000"}
 
 
