@@ -100,18 +100,16 @@ class ServerStore:
         connect = partial(
             create_connection, address, timeout_s=timeouts.store_reply_s, silence_max_s=timeouts.store_silence_s
         )
-        self.connection = connect(scripts, confirm_replicas=self._settings.confirm_replicas)
+        reserve = None
+        if not self._settings.redis_url:  # the embedded store writes to this machine's disk
+            reserve = self._embedded.reserve if self._embedded else self.reserve
+        self.connection = connect(scripts, confirm_replicas=self._settings.confirm_replicas, reserve=reserve)
         # Reads that wait for events get a connection of their own, except in a cluster.
         self.blocking = self.connection if self.connection.is_cluster else connect(stream.SCRIPTS)
         self.connection.idle.pause_s = timeouts.idle_pause_s
         if self._embedded:  # a proxy in front of another store could hide its clients
             self.connection.idle.own_clients = OWN_CLIENTS
         self.blocking.idle = self.connection.idle
-        if not self._settings.redis_url:
-            # The embedded store writes to this machine's disk. If that fills up, the reserved space is freed.
-            reserve = self._embedded.reserve if self._embedded else self.reserve
-            self.connection.is_disk_low = lambda: reserve.is_low
-            self.connection.on_full_disk = reserve.release
         await self.connection.open(EMBEDDED_WITHIN_S if self._embedded else EXTERNAL_WITHIN_S)
         closing.push_async_callback(self.connection.close)
         infos = await read_infos(self.connection)

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence
 
     from claudebench.core.store.address import StoreAddress
+    from claudebench.core.store.disk_reserve import DiskReserve
     from claudebench.core.store.origin import Origin
     from claudebench.core.store.resp import Argument, CommandArguments
     from claudebench.core.store.script import LuaScript, ScriptText
@@ -97,10 +98,12 @@ class Connection:
         silence_max_s: float = DEFAULT_TIMEOUTS.store_silence_s,
         calls_max: int = 20_000,
         confirm_replicas: int = 0,
+        reserve: DiskReserve | None = None,
     ) -> None:
         """Create a connection; `open` connects. At most `calls_max` calls can wait for a reply.
 
-        With `confirm_replicas`, a change returns only when so many replicas have it.
+        With `confirm_replicas`, a change returns only when so many replicas have it. `reserve` is for a store that
+        writes to this machine's disk: it is released when that disk is full.
         """
         self.confirm_replicas = confirm_replicas
         self._confirmations: Confirmations | None = None
@@ -122,8 +125,7 @@ class Connection:
         self.generation = 0  # counts reconnects: calls of one generation run in the order in which they were sent
         self._last_error = ""
         self.has_checks = False  # whether a ScriptCheck was ever set; the lookup takes 0.1 us
-        self.is_disk_low: Callable[[], bool] = lambda: False
-        self.on_full_disk: Callable[[], None] = lambda: None
+        self._reserve = reserve
         self.on_change: Callable[[str], object] = str  # called with the workspace before each change is sent
         self.on_routine_change: Callable[[str], object] = str  # called instead if the script `is_routine`
         self.witness = ChangeObserver()
@@ -291,7 +293,7 @@ class Connection:
         self, script: LuaScript, text: ScriptText, workspace: str, arguments: CommandArguments, span_id: int
     ) -> asyncio.Future[Any]:
         """Send one text of a script, preceded by the check for lost changes and the `ScriptCheck` if they are due."""
-        if script.grows and self.is_disk_low():
+        if script.grows and self._reserve and self._reserve.is_low:
             raise LimitReached("the disk of the store is nearly full; free some space", reason="disk")
         if script.changes and not script.is_routine:
             self.idle.has_other_changes = True
@@ -384,7 +386,8 @@ class Connection:
     def _on_error_reply(self, text: str) -> None:
         """React to an error reply that means a full disk, a moved Cluster slot, or a primary that became a replica."""
         if text.startswith("MISCONF"):
-            self.on_full_disk()
+            if self._reserve:
+                self._reserve.release()
         elif text.startswith("MOVED"):  # the workspace may come back from another shard
             self.checked.clear()
         elif text.startswith("READONLY"):  # later, so that the replies that have arrived are still read
