@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 from claudebench.agents.guard.learned_rules import CoveredCommands, Proposal
-from claudebench.cli.guard.replay import learn, to_toml
+from claudebench.cli.guard.replay import learn, recorded_questions, to_toml
 from claudebench.client.generated.commands import BlockingCommands
 from claudebench.errors import Unavailable
 
@@ -23,8 +23,8 @@ Json = dict[str, Any]
 class EventLogClient(BlockingCommands):
     """A client of a server without a record, whose event log has questions about `npm publish` and their answers."""
 
-    def __init__(self, cwd: Path, answers: list[Json], rule_id: str = "publish") -> None:
-        """Create a log with one question for each answer."""
+    def __init__(self, cwd: Path, answers: list[Json], rule_id: str = "publish", end: str = "answered") -> None:
+        """Create a log with one question for each answer, which is the payload of the event `approval.END`."""
         call = {"ruleId": rule_id, "tool": "Bash", "call": "npm publish", "cwd": str(cwd)}
         answered = [{"state": "allowed", "reason": "", **answer} for answer in answers]
         self._events = [
@@ -32,7 +32,7 @@ class EventLogClient(BlockingCommands):
             for number, answer in enumerate(answered)
             for event in (
                 {"type": "approval.requested", "subject": f"q-{number}", "payload": {"question": call}},
-                {"type": "approval.answered", "subject": f"q-{number}", "payload": answer},
+                {"type": f"approval.{end}", "subject": f"q-{number}", "payload": answer},
             )
         ]
 
@@ -73,6 +73,18 @@ def test_each_decision_of_a_person_counts_once(
     learn(cast("TerminalClient", EventLogClient(repository, answers, rule_id)), None, "1d", apply=False, json=False)
 
     assert capsys.readouterr().out.count("[[exception]]") == exceptions
+
+
+def test_an_answer_in_a_dialog_is_recognised_in_new_and_old_events(repository: Path) -> None:
+    """A question that was closed with `inDialog`, or with the sentence of older versions, counts as denied."""
+    ends: list[Json] = [
+        {"reason": "any words", "inDialog": True},
+        {"reason": "it was answered in the dialog of the agent"},
+        {"reason": "the call was stopped"},
+    ]
+    client = cast("TerminalClient", EventLogClient(repository, ends, end="closed"))
+
+    assert [question.state == "denied" for question in recorded_questions(client, None, "0-0")] == [True, True, False]
 
 
 def test_a_wider_pattern_is_only_a_comment() -> None:

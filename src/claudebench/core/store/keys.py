@@ -572,7 +572,8 @@ KEYS: dict[str, Key] = {
             "hash",
             "One approval question: `call` (JSON), `actor`, `member`, `session`, `state`, `reason`. `callHash`, "
             "`sessionHash`, `alwaysHash`: identify the calls that an answer covers. `answer`, `answeredMs`, "
-            "`remembered`: the user's answer. `inDialog`: it was answered in the agent's dialog. Kept for a day after the answer.",
+            "`remembered`: the user's answer. `inDialog`: it was answered in the agent's dialog. Kept for a day "
+            "after the answer.",
         ),
         Key("asked", "asked:{i}", "hash", "This session's questions: hash of the tool call -> question."),
         Key(

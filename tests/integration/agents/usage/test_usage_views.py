@@ -15,6 +15,8 @@ from tests.integration.command_line import run_command
 from tests.support.colleagues import Colleague
 from tests.support.pages import read_page
 
+from claudebench.agents.domains.usage.uncounted import describe_reason
+from claudebench.agents.protocol.transcripts import MISSING
 from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
@@ -106,3 +108,25 @@ async def test_metrics_have_no_series_for_unknown_usage(used: Server) -> None:
         'tokens_today{agent="claude-code"} 1200000',
         'tokens_today{agent="codex"} 2900000',
     ]
+
+
+async def test_the_sentence_of_an_older_version_keeps_its_meaning(tmp_path: Path) -> None:
+    """An older version's reason for a missing transcript is shown in today's words, until a request is counted."""
+    async with serve(tmp_path / "data") as server, server.client(workspace="older") as client:
+        colleague = await Colleague(client, tmp_path, "codex").join()
+
+        async def read_total() -> dict[str, Any]:
+            return dict((await client.call("usage.list"))["total"])
+
+        async def list_reasons() -> list[str]:
+            return list((await read_total())["unknown"])
+
+        async def is_counted() -> bool:
+            return bool((await read_total())["requests"])
+
+        await colleague.hook("Usage", claudebench_usage={"unknown": "its transcript was not found"})
+        assert await eventually(list_reasons) == [describe_reason(MISSING)]
+        await colleague.hook("Usage", claudebench_usage={"requests": [request("older", 1, 0)]})
+        await eventually(is_counted)
+
+        assert await list_reasons() == []
