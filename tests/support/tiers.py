@@ -75,7 +75,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
             stop = pytest.fail if item.config.option.tier else pytest.skip
             stop(f"{program} is missing; `scripts/test --all` names the packages to install")
         if program == "bwrap" and _find_sandbox_problem():  # such as a system that forbids user namespaces
-            pytest.skip(_find_sandbox_problem())
+            pytest.skip(str(_find_sandbox_problem()))
 
 
 def _is_in_first_folders(path: Path) -> bool:

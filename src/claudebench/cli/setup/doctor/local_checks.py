@@ -228,11 +228,11 @@ def check_bubblewrap() -> Finding:
     """Report whether `claudebench work` is sandboxed here. Only a chosen sandbox that cannot start is an error."""
     repository = find_repository(Path.cwd())
     is_chosen = repository and load_sandbox_settings(Path(repository.path)).sandbox
-    reason, _, remedy = find_sandbox_problem().partition("; ")
+    problem = find_sandbox_problem()
     if is_chosen:
-        return error(reason, remedy) if reason else ok("`work` is sandboxed in this repository")
-    if reason:
-        return ok(f"`work` is not sandboxed: {reason}")
+        return error(problem.reason, problem.remedy) if problem else ok("`work` is sandboxed in this repository")
+    if problem:
+        return ok(f"`work` is not sandboxed: {problem.reason}")
     return ok("works; to use it in a repository, type: claudebench work --sandbox")
 
 

@@ -28,7 +28,16 @@ ISOLATION = (
 )  # fmt: skip
 ROOT_CAPABILITIES = ("--cap-add", "CAP_SETFCAP")  # without it, root cannot start a nested sandbox such as Codex's
 PROBE_TIMEOUT_S = 30
-NOT_LINUX = "bubblewrap is not available on macOS; switch on your agent's own sandbox (docs/how-to/sandbox.md)"
+
+
+class SandboxProblem(NamedTuple):
+    """Why no sandbox can start on this machine, and what to do."""
+
+    reason: str
+    remedy: str
+
+    def __str__(self) -> str:
+        return f"{self.reason}; {self.remedy}"
 
 
 class SandboxNotStarted(OSError):
@@ -69,7 +78,7 @@ def confine(
     """Yield a command that runs in a sandbox, for one start during the block. Raises `SandboxNotStarted`."""
     bubblewrap = _find_bubblewrap()
     if not bubblewrap:
-        raise SandboxNotStarted(find_sandbox_problem())
+        raise SandboxNotStarted(str(find_sandbox_problem() or ""))
     capabilities = ROOT_CAPABILITIES if os.geteuid() == 0 else ()
     with TemporaryFile() as start_file, register_sandbox() as registration, open_port_rules() as port_rules:
         ruleset = str(port_rules.ruleset) if port_rules else ""
@@ -89,22 +98,23 @@ def confine(
         )
 
 
-def find_sandbox_problem() -> str:
-    """Return why no sandbox can start on this machine and what to do, or ''."""
+def find_sandbox_problem() -> SandboxProblem | None:
+    """Return why no sandbox can start on this machine, or None if one can."""
     if os.uname().sysname != "Linux":
-        return NOT_LINUX
+        remedy = "switch on your agent's own sandbox (docs/how-to/sandbox.md)"
+        return SandboxProblem("bubblewrap is not available on macOS", remedy)
     bubblewrap = _find_bubblewrap()
     if not bubblewrap:
-        return f"bubblewrap is not installed; {advise_installation()}"
+        return SandboxProblem("bubblewrap is not installed", advise_installation())
     command = (bubblewrap, "--ro-bind", "/", "/", *ISOLATION, "--", "/bin/sh", "-c", ":")
     try:
         probe = subprocess.run(command, input=b"", capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)  # noqa: S603
     except (OSError, subprocess.TimeoutExpired):
-        return f"{bubblewrap} does not run; install bubblewrap again"
+        return SandboxProblem(f"{bubblewrap} does not run", "install bubblewrap again")
     if probe.returncode == 0:
-        return ""
+        return None
     reason = " ".join(probe.stderr.decode(errors="replace").split())
-    return f"bubblewrap fails ({reason}); {advise_on_namespaces(bubblewrap)}"
+    return SandboxProblem(f"bubblewrap fails ({reason})", advise_on_namespaces(bubblewrap))
 
 
 def python_environment() -> dict[str, str]:
