@@ -147,7 +147,7 @@ async def test_a_task_that_is_taken_over_can_be_handed_back(watched: WatchedTask
     page = watched.page
     await watched.operator.call("change.take_over", id="t-1")
     await page.goto("/")
-    await page.get_by_role("link", name="t-1 is taken over").click()
+    await page.get_by_role("link", name="t-1 taken over").click()
     await expect(page.get_by_text("You have taken it over.")).to_be_visible()
 
     await page.fill("#comment-text", "Finish the tests")
