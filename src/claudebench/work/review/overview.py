@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from claudebench.client.records.change import ChangeRecord, change_id_of
-from claudebench.client.typed_calls import as_async
+from claudebench.client.typed_calls import as_async, prepare
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
 from claudebench.work.forge.links import find_unattended
@@ -239,8 +239,10 @@ async def _build_overview(client: Client, series: ReviewedSeries | None, items: 
         check = await series.landing.checks.find_pass(series.view.tips.landed)
         overview.check = "passed" if check and check.state == "passed" else "unchecked"
     if task_ids := [item.id for item in items if item.task_status]:
-        usage = client.call("usage.list", by=["task"], tasks=task_ids[:TASKS_MAX])
-        rows = {row["group"]["task"]: row for row in usage["rows"]}
+        # `--json` prints the rows as the server has sent them.
+        call = prepare(lambda server: server.usage.list(by=["task"], tasks=task_ids[:TASKS_MAX]))
+        usage = client.call(call.method, **call.params)
+        rows = {row.group["task"]: sent for row, sent in zip(call.read(usage).rows, usage["rows"], strict=True)}
         overview.usage = usage["total"]
         for item in items:
             item.usage = rows.get(item.id, {})

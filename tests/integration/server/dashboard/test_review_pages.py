@@ -25,6 +25,7 @@ from tests.support.sample_changes import (
 )
 
 from claudebench.client.generated.types import Task
+from claudebench.client.records import old_sentences
 from claudebench.server.dashboard.pages.review.diff_view import LINES_MAX
 from claudebench.work.review.items import read_item
 
@@ -196,3 +197,15 @@ async def test_the_commit_message_is_verbatim(reviewer: Reviewer) -> None:
 
     assert '<dt>Commit message</dt><dd class="lines">Add it\n\nDone.</dd>' in await reviewer.review("?id=t-1")
     assert '<dt>Summary</dt><dd class="lines">Fixed.</dd>' in await reviewer.review("?id=t-2")
+
+
+async def test_a_rejection_may_have_any_text(reviewer: Reviewer, shared: Server) -> None:
+    """It is shown as the user's reason, even if it equals one of our own sentences."""
+    async with shared.client(workspace=reviewer.workspace, token=shared.operator_token) as user:
+        for number, reason in enumerate([old_sentences.TAKEOVER_REASON, old_sentences.ONLY_LINE_COMMENTS], 1):
+            await add_landed(user, reason, sample_change())
+            record = await user.call("change.reject", id=f"t-{number}", reason=reason)
+
+            assert not record.get("isTakenOver")
+            assert f"You requested {reason}" in await reviewer.change(f"t-{number}")
+            await user.call("task.cancel", id=f"t-{number}")
