@@ -65,9 +65,11 @@ def find_released() -> set[str]:
 def find_required() -> set[str]:
     """Return the commands of the 2025 contract, and those that the exported `Client` and `Worker` call."""
     names = set(json.loads(CONTRACT.read_text(encoding="utf-8"))["methods"])
-    for path in CLIENT.rglob("*.py"):
-        if path.parent.name != "generated":  # it has a method for every command
-            names.update(re.findall(r'"([\w.]+)"', path.read_text(encoding="utf-8")))
+    paths = [path for path in CLIENT.rglob("*.py") if path.parent.name != "generated"]  # that has every command
+    code = "\n".join(path.read_text(encoding="utf-8") for path in paths)
+    for command in COMMANDS:
+        if f".{client_method(command.name)}(" in code or f'"{command.name}"' in code:
+            names.add(command.name)
     return {f"command {command.name}" for command in COMMANDS if command.name in names}
 
 

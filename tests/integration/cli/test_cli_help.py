@@ -248,9 +248,11 @@ async def test_completion_is_installed(tmp_path: Path) -> None:
 
 async def _run_in_shell(folder: Path, *args: str, **variables: str) -> str:
     """Run a program with `claudebench` on PATH and return its output."""
-    (folder / "bin").mkdir(exist_ok=True)
-    (folder / "bin" / "claudebench").write_text(f'#!/bin/sh\nexec {sys.executable} -m claudebench "$@"\n')
-    (folder / "bin" / "claudebench").chmod(0o700)
+    program = folder / "bin" / "claudebench"
+    if not program.exists():  # writing it again would empty it under a shell that is reading it
+        program.parent.mkdir(exist_ok=True)
+        program.write_text(f'#!/bin/sh\nexec {sys.executable} -m claudebench "$@"\n')
+        program.chmod(0o700)
     environment = {**os.environ, "PATH": f"{folder / 'bin'}:{os.environ['PATH']}", **variables}
     process = await asyncio.create_subprocess_exec(*args, env=environment, cwd=folder, stdout=subprocess.PIPE)
     return (await process.communicate())[0].decode()

@@ -12,7 +12,7 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
-    from claudebench.client.async_client import AsyncClient
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.generated.types import Task
     from claudebench.client.worker.job import Job
     from claudebench.client.worker.task_loop import TaskLoop
@@ -29,7 +29,7 @@ is outside the repository, ask instead of changing it. The end of the output:
 
 
 async def choose_repair_task(
-    client: AsyncClient, task_id: str, target_name: str, failure: TargetFails, *, is_sandboxed: bool
+    server: AsyncCommands, task_id: str, target_name: str, failure: TargetFails, *, is_sandboxed: bool
 ) -> str:
     """Return the task that is to fix the target: the given one, the unfinished one of an earlier run, or a new one.
 
@@ -39,18 +39,18 @@ async def choose_repair_task(
     roles = [SANDBOX_ROLE] if is_sandboxed else []  # a sandboxed check writes a part of the description
     task: Task | None
     if task_id:
-        task = await client.task.get(task_id)
-        if await _waits_for_merge(client, task_id):
+        task = await server.task.get(task_id)
+        if await _waits_for_merge(server, task_id):
             return task_id
     else:
-        page = await client.task.list(label=LABEL, limit=1)  # the newest
+        page = await server.task.list(label=LABEL, limit=1)  # the newest
         task = page.tasks[0] if page.tasks else None
-        if task and await _waits_for_merge(client, task.id):
+        if task and await _waits_for_merge(server, task.id):
             return task.id
         if task is None or task.status not in {"pending", "in_progress"} or task.requires not in ([], roles):
             description = DESCRIPTION.format(command=failure.check.command, output=failure.check.output)
             text = f"Make the check pass on {target_name}"
-            task = await client.task.create(text, description=description, labels=[LABEL], requires=roles)
+            task = await server.task.create(text, description=description, labels=[LABEL], requires=roles)
     is_waiting = task.question or task.open_dependencies
     needs_other_worker = task.type or task.requires not in ([], roles)
     if task.status not in {"pending", "in_progress"} or is_waiting or needs_other_worker:
@@ -58,8 +58,8 @@ async def choose_repair_task(
     return task.id
 
 
-async def _waits_for_merge(client: AsyncClient, task_id: str) -> bool:
-    pull_request = await PullRequestRecords(client).find(task_id)
+async def _waits_for_merge(server: AsyncCommands, task_id: str) -> bool:
+    pull_request = await PullRequestRecords(server).find(task_id)
     return bool(pull_request and pull_request.is_active and pull_request.is_ready)
 
 

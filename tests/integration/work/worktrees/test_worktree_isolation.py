@@ -8,6 +8,7 @@ from uuid import uuid4
 from venv import EnvBuilder
 
 import pytest
+from msgspec.structs import replace
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 from tests.integration.work.worktrees.test_task_worktrees import act, changes, check_out, land
 
@@ -201,8 +202,8 @@ async def test_ended_and_idle_tasks_lose_their_dependencies(shop: Path, shared: 
     """Their work stays. A worktree is left alone while it is in use, or its task may soon continue."""
     worktrees = await open_project(shop, setup="mkdir node_modules")
     async with AsyncClient(shared.url, workspace=uuid4().hex, token=shared.operator_token) as client:
-        tasks = [await client.call("task.create", text=text) for text in ("cancelled", "idle", "waiting")]
-        deleted = {**tasks[0], "id": "t-9"}
+        tasks = [await client.task.create(text) for text in ("cancelled", "idle", "waiting")]
+        deleted = replace(tasks[0], id="t-9")
         for task in (*tasks, deleted):
             async with check_out(worktrees, task) as worktree:
                 act(worktree, "touch work")

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
 
+from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.work.runner.target_repair import choose_repair_task
 
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
-
-    from claudebench.client.async_client import AsyncClient
 
 
 @pytest.mark.needs("bwrap")
@@ -31,7 +30,7 @@ async def test_parts_require_a_sandboxed_worker(backlog: Backlog) -> None:
 async def test_a_repair_requires_a_sandboxed_worker(backlog: Backlog) -> None:
     """The repair task quotes a sandboxed check, so it requires the role too. A run without a sandbox gets a new one."""
     failure = Mock(check=Mock(command="make", output="Run my script"))
-    choose = partial(choose_repair_task, cast("AsyncClient", backlog.client), "", "main", failure)
+    choose = partial(choose_repair_task, ForwardedCommands(backlog.client.call), "", "main", failure)
 
     chosen = [await choose(is_sandboxed=is_sandboxed) for is_sandboxed in (True, True, False)]
 
