@@ -12,6 +12,7 @@ from claudebench.work.merge_queue.refs import (
     BranchRuleRefused,
     LandingRefs,
     MergeQueuePaused,
+    PushNeedsScope,
     SeriesBlocked,
     Tips,
 )
@@ -49,7 +50,7 @@ class PullBranchRefs(LandingRefs):
         """Move the branch as `LandingRefs.swap` does. Raise `SeriesBlocked` if a rule of the host forbids that."""
         try:
             await super().swap(old, new)
-        except BranchRuleRefused as error:
+        except (BranchRuleRefused, PushNeedsScope) as error:
             raise SeriesBlocked(f"{error.reason} Then answer to try again.") from None
 
     async def fetch_head(self, number: int) -> None:
