@@ -43,8 +43,8 @@ EPILOG = f"""{NO_WRAP}\
 The server:   worker, event, coordinate, fleet, server, data, command, bench
 All commands: claudebench help all
 One command:  claudebench help task create"""
-# The commands that do not warn about a server that still runs an older version.
-WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "config"})
+# The commands that do not warn about a server that still runs an older version. A worker refuses it.
+WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "config", "work", "worker"})
 
 
 @click.group(

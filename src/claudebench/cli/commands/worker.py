@@ -9,7 +9,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from claudebench.base.machine.build import RESTART
 from claudebench.base.machine.forge_tokens import withhold_tokens
+from claudebench.base.machine.lock_file import describe_old_server
+from claudebench.base.machine.membership import find_membership
+from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.caller import require_user, worktree_prefix
 from claudebench.cli.client import connect, find_user_token
@@ -272,8 +276,15 @@ def _choose_programs(command: Sequence[str], names: Sequence[str]) -> list[Progr
 
 def _connect(url: str, workspace: str | None, token_file: Path | None) -> AsyncClient:
     """Return an asynchronous client, after finding the server and the workspace as all other commands do."""
+    _require_current_server(url)
     full_name = connect(url, workspace, token_file, may_create=True).options()["workspace"]
     return AsyncClient(url, workspace=full_name, token_file=token_file)
+
+
+def _require_current_server(url: str) -> None:
+    """Refuse the user's own server if it is from before an update. Each call that it rejects would fail a task."""
+    if not url and not find_membership() and (difference := describe_old_server(load().data_dir)):
+        raise SettingsError(f"{difference}; to finish the update, type: {RESTART}")
 
 
 def _start(client: AsyncClient, plan: WorkerPlan, *, json: bool) -> int:

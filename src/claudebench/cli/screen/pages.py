@@ -239,12 +239,17 @@ def short_names(client: TerminalClient, workspaces: Sequence[str]) -> dict[str, 
 
 def read_problems(client: TerminalClient, *, limit: int) -> Problems:
     """Return what needs the user in all workspaces."""
-    from msgspec import convert, structs
+    from msgspec import ValidationError, convert, structs
 
     reply = client.fetch(lambda server: server.problem.list(all_workspaces=True, limit=limit))
-    # A server from before an update lacks the newer kinds, and the user must still see its status.
-    no_problems = {kind.encode_name: "" if kind.type is str else [] for kind in structs.fields(reply.result_type)}
-    return convert(no_problems | reply.json, reply.result_type)
+    problems = {}
+    for kind in structs.fields(reply.result_type):
+        try:
+            problems[kind.name] = convert(reply.json[kind.encode_name], kind.type)
+        except (KeyError, ValidationError):
+            # A server from before an update lacks kinds and fields, and the user must still see its status.
+            problems[kind.name] = "" if kind.type is str else []
+    return reply.result_type(**problems)
 
 
 def read_status_lines(client: TerminalClient) -> StatusLines:

@@ -84,6 +84,19 @@ async def test_init_finishes_an_update(shell: Shell, tmp_path: Path) -> None:
     assert not (copy / "undo").exists()
 
 
+async def test_a_worker_refuses_an_old_server(shell: Shell, tmp_path: Path) -> None:
+    """A worker claims nothing from a server that may reject its calls, so no task loses an attempt."""
+    await shell("up", "--detach")
+    await shell("task", "create", "Fix login")
+    pretend_update(tmp_path / "data")
+
+    refused = await shell("worker", "--until-empty", "--", "true")
+
+    assert refused.code != 0
+    assert refused.err.count("to finish the update, type: claudebench restart") == 1
+    assert json.loads((await shell("task", "get", "t-1", "--json")).out)["attempts"] == 0
+
+
 @pytest.mark.skipif(sys.platform == "darwin", reason="imitates systemd")
 async def test_restart_under_the_login_service(shell: Shell, tmp_path: Path) -> None:
     """The service gets the new process, and the same build makes no copy. A server in a terminal is left alone."""
