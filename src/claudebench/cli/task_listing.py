@@ -1,8 +1,18 @@
-"""What `claudebench task list` collects from several calls."""
+"""What `claudebench task list`, `task get` and `task why` collect from several calls."""
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from claudebench.client.generated.types import SessionTodos, Task, TaskPage
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.cli.client import TerminalClient
+    from claudebench.client.records.change import ChangeRecord
+
+IDS_PER_CALL = 1000  # the limit of `change.list`
 
 
 class WorkspaceTask(Task, kw_only=True):
@@ -18,3 +28,35 @@ class TaskListing(TaskPage, kw_only=True):
     total_count: int = 0
     total_count_exact: bool = True
     todo_lists: list[SessionTodos] = []  # noqa: RUF012 - msgspec copies it
+
+
+def describe_changes(client: TerminalClient, tasks: Sequence[Task]) -> dict[str, str]:
+    """Return the words for the status of each task's change, by id. The tasks are in the client's workspace.
+
+    A task is left out if it has neither a change nor a question, or if its own status says as much.
+    """
+    tasks = [task for task in tasks if task.epoch or task.question]  # the others have never been claimed
+    if not tasks:
+        return {}
+    from claudebench.work.review.items import read_item
+    from claudebench.work.review.status import SAME_AS_TASK
+
+    records: dict[str, ChangeRecord] = {}
+    for start in range(0, len(tasks), IDS_PER_CALL):
+        ids = [task.id for task in tasks[start : start + IDS_PER_CALL]]
+        records |= {record.task_id: record for record in client.change.list(ids=ids).changes}
+    items = [read_item(task, records.get(task.id)) for task in tasks if task.id in records or task.question]
+    return {item.id: item.label for item in items if item.status and item.status not in SAME_AS_TASK}
+
+
+def describe_listed_changes(
+    client: TerminalClient, tasks: Sequence[WorkspaceTask]
+) -> dict[tuple[str | None, str], str]:
+    """Return the result of `describe_changes` by workspace and id, for a list that may cover several workspaces."""
+    labels: dict[tuple[str | None, str], str] = {}
+    for workspace in {task.workspace for task in tasks}:
+        if workspace:
+            client.select_workspace(workspace)
+        own_tasks = [task for task in tasks if task.workspace == workspace]
+        labels |= {(workspace, id_): label for id_, label in describe_changes(client, own_tasks).items()}
+    return labels

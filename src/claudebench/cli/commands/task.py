@@ -205,16 +205,21 @@ def _listing_type() -> type[TaskListing]:
     return TaskListing
 
 
-def print_tasks(answer: TaskListing) -> None:
+def print_tasks(client: TerminalClient, answer: TaskListing) -> None:
     """Print a page of `task list`, how to get the next page, and the progress of the agents' own todo lists."""
     from claudebench.base.identity import OWNER
+    from claudebench.cli.task_listing import describe_listed_changes
 
     extra_columns: dict[str, Callable[[WorkspaceTask], str | None]] = {}
     if any(task.workspace for task in answer.tasks):
         extra_columns["workspace"] = lambda task: task.workspace
     if any(task.member for task in answer.tasks):
         extra_columns["member"] = lambda task: task.member or OWNER  # the server owner's tasks name no member
-    rows = [(*(cell(task) for cell in extra_columns.values()), *_task_row(task)) for task in answer.tasks]
+    changes = describe_listed_changes(client, answer.tasks)
+    rows = []
+    for task in answer.tasks:
+        change = changes.get((task.workspace, task.id), "")
+        rows.append((*(cell(task) for cell in extra_columns.values()), *_task_row(task, change)))
     output.print_table((*extra_columns, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
     if answer.has_more:
         least = "" if answer.total_count_exact else "at least "
@@ -236,27 +241,30 @@ def _describe_todos(todos: list[Todo]) -> str:
     return text
 
 
-def _task_row(task: Task) -> tuple[Any, ...]:
+def _task_row(task: Task, change: str) -> tuple[Any, ...]:
     attempts = f"{task.attempts}/{task.max_attempts}"
-    return task.id, _status(task), task.priority, task.assigned_to, attempts, task.text
+    return task.id, _status(task, change), task.priority, task.assigned_to, attempts, task.text
 
 
-def _status(task: Task) -> str:
-    """Return a task's status for the list, including what a pending task is waiting for."""
+def _status(task: Task, change: str) -> str:
+    """Return a task's status for the list, with the status of its change and what a pending task is waiting for."""
     if task.question:
-        return "pending, taken over" if task.question.kind == "taken over" else "pending, asks you"
-    if task.run_at:
-        return f"pending until {task.run_at}"
-    if task.status == "completed" and _read_work(task).get("check") == "unchecked":
-        return "completed, unchecked"
-    if task.status != "pending" or task.waits_for is None:
-        return task.status
+        return f"{task.status}, {change}"
+    status = f"pending until {task.run_at}" if task.run_at else task.status
+    is_unchecked = task.status == "completed" and _read_work(task).get("check") == "unchecked"
+    return ", ".join(filter(None, (status, change, "unchecked" if is_unchecked else "", _describe_wait(task))))
+
+
+def _describe_wait(task: Task) -> str:
+    """Return a text such as `waits for t-1, t-2`, or ''."""
+    if task.status != "pending" or task.run_at or task.waits_for is None:
+        return ""
     names = (task.open_dependencies or [])[:NAMED_DEPENDENCIES]
     others = task.waits_for - len(names)
     if others:
         names.append(f"{others} more")
     relation = "blocked by" if task.blocked else "waits for"
-    return f"pending, {relation} {', '.join(names)}"
+    return f"{relation} {', '.join(names)}"
 
 
 def _read_work(task: Task) -> dict[str, Any]:
@@ -286,9 +294,19 @@ def describe_created(task: Task, workspace: str) -> str:
     return f'{created} To have it done, type `claudebench work`, or write to an agent: "take the next task"'
 
 
-def print_task(task: Task) -> None:
+def print_task_with_change(client: TerminalClient, task: Task) -> None:
+    print_task(task, _describe_change(client, task))
+
+
+def _describe_change(client: TerminalClient, task: Task) -> str:
+    from claudebench.cli.task_listing import describe_changes
+
+    return describe_changes(client, [task]).get(task.id, "")
+
+
+def print_task(task: Task, change: str = "") -> None:
     """Print the fields of a task, and below them its description and its comments."""
-    output.print_fields(_task_fields(task))
+    output.print_fields(_task_fields(task) | ({"change": change} if change else {}))
     if task.description:
         output.print_text(f"\n{task.description}")
     if work := _read_work(task):
@@ -349,8 +367,14 @@ def _describe_pull_request(pull: PullRequestRecord) -> str:
     return f"{pull.url or 'never opened'} ({', '.join(filter(None, notes))})"
 
 
-def print_explanation(answer: TaskExplanation) -> None:
+def print_explanation_with_change(client: TerminalClient, answer: TaskExplanation) -> None:
+    print_explanation(answer, _describe_change(client, client.task.get(answer.id)))
+
+
+def print_explanation(answer: TaskExplanation, change: str = "") -> None:
     output.print_text(f"{answer.id} is {answer.status.replace('_', ' ')}. {answer.explanation}")
+    if change:
+        output.print_text(f"Change: {change}")
     if issue := answer.issue:
         output.print_text(f"Issue: {issue.url} ({issue.state})")
     if pull := answer.pull_request:
@@ -426,7 +450,7 @@ add_commands(
         pagination=Pagination(
             items_field="tasks", cursor_param="cursor", next_cursor_field="nextCursor", all_workspaces=True
         ),
-        show=print_tasks,
+        show_with_client=print_tasks,
         extra_query="todo.list",
     ),
     RequestCommand(
@@ -438,7 +462,7 @@ add_commands(
         example="claudebench task get t-1",
         arguments=("id",),
         changes=False,
-        show=print_task,
+        show_with_client=print_task_with_change,
     ),
     RequestCommand(
         name="why",
@@ -449,7 +473,7 @@ add_commands(
         example="claudebench task why t-1",
         arguments=("id",),
         changes=False,
-        show=print_explanation,
+        show_with_client=print_explanation_with_change,
     ),
     RequestCommand(
         name="history",

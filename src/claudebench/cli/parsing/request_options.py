@@ -74,6 +74,7 @@ class RequestCommand(Generic[T]):
             ends with the workspace.
         pagination: How to fetch further pages of a list.
         show: Prints the result. By default, each field of the reply is printed on a line.
+        show_with_client: Replaces `show` if printing needs further calls.
         is_failure: Returns whether a successful reply must still exit with 1.
         in_session: Whether to call the command as the agent session whose shell runs it.
         may_instruct: Whether the command sends a text that is an instruction if the user has typed it.
@@ -97,6 +98,7 @@ class RequestCommand(Generic[T]):
     changes: bool = True
     pagination: Pagination | None = None
     show: Callable[[T], None] | None = None
+    show_with_client: Callable[[TerminalClient, T], None] | None = None
     is_failure: Callable[[T], bool] | None = None
     in_session: bool = False
     may_instruct: bool = False
@@ -303,6 +305,8 @@ def _run_command(command: RequestCommand[Any], fields: list[RequestField], /, **
         output.print_json(reply.json)
     elif command.summary and sys.stdout.isatty():
         output.print_text(command.summary(reply.result, client.workspace))
+    elif command.show_with_client:
+        command.show_with_client(client, reply.result)
     else:
         show = command.show or (lambda _: output.print_fields(reply.json))
         show(reply.result)

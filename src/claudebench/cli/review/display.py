@@ -69,9 +69,9 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     if ChangeStatus.LANDED in counts:
         check = "check passes" if overview.check == "passed" else "unchecked"
         counts[ChangeStatus.LANDED] += f" on {LANDED}, {check}"
+        if approved := sum(_is_approved(item) for item in overview.tasks):
+            counts[ChangeStatus.LANDED] += f", {approved} of them {ChangeStatus.APPROVED.words}"
     headline = list(counts.values())
-    if approved := sum(_is_approved(item) for item in overview.tasks):
-        headline.append(ChangeStatus.APPROVED.describe_count(approved))
     if usage := describe_usage(overview.usage or {}):
         headline.append(usage)
     yield "file", " · ".join(headline) or "Nothing waits for review."

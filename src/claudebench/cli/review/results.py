@@ -49,7 +49,7 @@ def describe_draft(reason: str, comments: list[LineComment]) -> Iterator[str]:
 def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
     """Yield who gets the rejected change, and which tasks wait for it."""
     if not rejection.agent:
-        yield f"{rejection.id} is back in the queue, with your reason"
+        yield f"{rejection.id} is sent back, with your reason"
     elif rejection.obstacle:
         yield f"{rejection.id} will go back to {rejection.agent}, in the same conversation"
     else:

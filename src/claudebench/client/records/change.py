@@ -207,6 +207,9 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     reason: Annotated[str, Meta(description="Why it is in this state, such as the user's reason for a rejection")] = ""
     cause: Annotated[str, Meta(description="After feedback on its pull request: what has happened, in a clause")] = ""
     is_taken_over: Annotated[bool, Meta(description="It is rejected only because its user has taken it over")] = False
+    is_unaccepted: Annotated[
+        bool, Meta(description="It was dropped, but the target has it. Another drop closes it")
+    ] = False
     is_in_repair: Annotated[
         bool, Meta(description="Its worker is repairing a conflict or a failed check, or is about to")
     ] = False

@@ -8,7 +8,6 @@
 --   epoch           the task's epoch when its holder last wrote the change
 --   queued_ms       since when it has been queued or checking
 --   is_repair       the state is `working`, and the agent repairs the change; nil if no worker has stated it
---   is_unaccepted   it was dropped, but the target has it
 --   listed_in       the series whose list has it
 --   details_revision, details_digest   the landed revision that the latest details describe, and its digest
 --   earlier_revisions                  the other landed revisions whose details are kept, newest first

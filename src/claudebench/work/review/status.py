@@ -165,6 +165,10 @@ QUEUE_COLUMNS = (
     ChangeStatus.PULL_REQUEST,
 )
 """The columns of the merge queue on the dashboard. A status without a column is shown under its heading."""
+SAME_AS_TASK = frozenset(
+    {ChangeStatus.NOT_FINISHED, ChangeStatus.WORKING, ChangeStatus.BLOCKED, ChangeStatus.FAILED, ChangeStatus.COMPLETED}
+)
+"""The statuses that add nothing where the task's own status is shown."""
 
 
 class TaskDelivery(Enum):
@@ -204,7 +208,7 @@ def derive_status(  # noqa: PLR0911 - the order of the conditions is the rule
         return ChangeStatus.BLOCKED
     if change and change.is_accepted:
         return _derive_accepted(change, is_elsewhere=is_elsewhere)
-    if change and change.state is ChangeState.DROPPED and change.merged_revision:
+    if change and change.is_unaccepted:
         return ChangeStatus.MERGED_ANYWAY
     if task and task.status in UNFINISHED:  # this includes a change that was set aside, and then retried
         return _derive_unfinished(task, change)
@@ -276,8 +280,9 @@ def _derive_ended(task: TaskFacts | None, change: ChangeRecord | None) -> Change
         return ChangeStatus.SET_ASIDE
     if delivery is TaskDelivery.WORKTREE:
         return ChangeStatus.NOT_LANDED
-    if state is ChangeState.DROPPED:
-        return ChangeStatus.DROPPED
+    if change and state is ChangeState.DROPPED:
+        has_reached_target = 0 < change.landed_revision <= change.merged_revision  # merged anyway, and then closed
+        return ChangeStatus.MERGED if has_reached_target else ChangeStatus.DROPPED
     # Lists have only the open changes, so the record of a merged one may be absent.
     if state is ChangeState.MERGED or delivery is TaskDelivery.MERGE_QUEUE:
         return ChangeStatus.MERGED

@@ -14,7 +14,7 @@ from tests.support.pages import read_page
 from tests.support.sample_changes import add_landed, begin_task, record_outcome, report_change, sample_change
 
 from claudebench.work.model import TaskStage
-from claudebench.work.review.status import STATUS_TABLE, ChangeStatus
+from claudebench.work.review.status import SAME_AS_TASK, STATUS_TABLE, ChangeStatus
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -110,6 +110,38 @@ async def test_all_screens_have_the_same_words(
             assert find_text(rf"<h3>([^<]*) <span(?:(?!<h3>).)*/{id_}\"", now) == status.words
         elif status in {ChangeStatus.QUESTION, ChangeStatus.STOPPED, ChangeStatus.NO_CHANGE}:
             assert f"<b>{id_}</b> {status.words}:" in now
+
+
+async def test_the_task_commands_have_the_same_words(
+    shared: Server, client: RawClient, workspace: str, tmp_path: Path
+) -> None:
+    """`task list`, `task get` and `task why` add the change's status to the task's."""
+    statuses = await add_changes(client)
+    variables = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace}
+
+    listed = (await run_command(tmp_path, "task", "list", environment=variables)).out
+    got = (await run_command(tmp_path, "task", "get", "t-1", environment=variables)).out
+    explained = (await run_command(tmp_path, "task", "why", "t-1", environment=variables)).out
+
+    shown = dict(re.findall(r"^(t-\d+)\t\w+, (.+?)\t", listed, re.MULTILINE))
+    assert shown == {id_: status.words for id_, status in statuses.items() if status not in SAME_AS_TASK}
+    assert find_text(r"\nchange\s+(\w+)", got) == ChangeStatus.LANDED.words
+    assert find_text(r"\nChange: (\w+)", explained) == ChangeStatus.LANDED.words
+
+
+async def test_a_closed_report_of_a_merge_leaves_review(client: RawClient, workspace: str) -> None:
+    """A dropped change that the target has is merged anyway, until a second drop closes it."""
+    await add_landed(client, "Is merged by hand", sample_change())
+    task_page = f"/w/{workspace}/tasks/{workspace}/t-1"
+    await client.call("change.drop", id="t-1", digest=(await client.call("change.get", id="t-1"))["digest"])
+    await record_outcome(client, "t-1", "merged")
+    reported = await read_page(client, task_page)
+
+    await client.call("change.drop", id="t-1")
+
+    closed = await read_page(client, task_page)
+    shown = [find_text(r'<dd id="status">(.*?)<', page) for page in (reported, closed)]
+    assert shown == [ChangeStatus.MERGED_ANYWAY.words, ChangeStatus.MERGED.words]
 
 
 async def test_the_board_keeps_unreviewed_work_out_of_completed(client: RawClient, workspace: str) -> None:

@@ -143,7 +143,14 @@ def test_the_summary_has_the_decisions(capsys: pytest.CaptureFixture[str]) -> No
     )
     display.print_summary(ReviewOverview(tasks=[waiting, failed]), "")
     summary = capsys.readouterr().out
-    for text in ("1 approved", "t-1    merge requested", "It fails.", "1 error", "review --web\n", "review -i\n"):
+    for text in (
+        "1 of them approved",
+        "t-1    merge requested",
+        "It fails.",
+        "1 error",
+        "review --web\n",
+        "review -i\n",
+    ):
         assert text in summary
 
 
