@@ -50,6 +50,10 @@ class ChangeState(StrEnum):
     MERGED = "merged"
 
 
+WorkerState = Literal["working", "queued", "checking", "conflict", "check_failed"]
+"""The states that the holder of a change's task can set."""
+
+
 class ScreeningFinding(msgspec.Struct, frozen=True, kw_only=True):
     """A secret or a huge file in a revision. It never contains the secret's value."""
 

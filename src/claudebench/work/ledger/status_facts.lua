@@ -26,5 +26,5 @@ local function status_facts(c)
   return {id = c.id, series = c.series, state = c.state, isInRepair = c.is_in_repair, isUnpushed = c.is_unpushed,
     landedRevision = c.landed_revision, mergedRevision = c.merged_revision, rejectedRevision = c.rejected_revision,
     removedRevision = c.removed_revision, approvedBy = c.approved_by, mergeRequestedBy = c.merge_requested_by,
-    mergeProblem = c.merge_problem and string.match(c.merge_problem, '^[^\n]*')}
+    isUnaccepted = c.is_unaccepted, mergeProblem = c.merge_problem and string.match(c.merge_problem, '^[^\n]*')}
 end

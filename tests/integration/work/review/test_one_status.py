@@ -136,6 +136,8 @@ async def test_a_closed_report_of_a_merge_leaves_review(client: RawClient, works
     await client.call("change.drop", id="t-1", digest=(await client.call("change.get", id="t-1"))["digest"])
     await record_outcome(client, "t-1", "merged")
     reported = await read_page(client, task_page)
+    (group,) = (await client.call("problem.list"))["changeGroups"]
+    assert group["status"] == ChangeStatus.MERGED_ANYWAY
 
     await client.call("change.drop", id="t-1")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
@@ -22,6 +22,7 @@ from claudebench.client.records.change import (
     RevisionNumber,
     ScreeningFinding,
     SeriesRecord,
+    WorkerState,
 )
 from claudebench.core.domains.tasks.model import MESSAGE_MAX, Id, TaskId
 from claudebench.core.rpc.envelope import InstanceId
@@ -80,9 +81,7 @@ class ChangeUpdateRequest(ChangeRequest):
     task_id: Id
     epoch: Annotated[Count, Meta(description="Epoch of the task when it was claimed")]
     series: WrittenSeries
-    state: Annotated[
-        Literal["working", "queued", "checking", "conflict", "check_failed"], Meta(description="The new state")
-    ]
+    state: Annotated[WorkerState, Meta(description="The new state")]
     revision: Annotated[RevisionNumber | None, Meta(description="The latest revision; a lower one is ignored")] = None
     repairs: Annotated[Count | None, Meta(description="Agent runs that conflicts and failed checks have cost")] = None
     depends_on: Annotated[
