@@ -207,7 +207,7 @@ class UndoDiagnosis(msgspec.Struct):
         return f"{self.cause}; {self.remedy}" if self.remedy else self.cause
 
 
-class UndoStatus(msgspec.Struct, rename="camel", kw_only=True):
+class UndoStatus(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """The state of the snapshots on the server's machine. `problems` has each of the `diagnoses` as one line."""
 
     is_on: bool
