@@ -283,7 +283,9 @@ def _connect(url: str, workspace: str | None, token_file: Path | None) -> AsyncC
 
 def _require_current_server(url: str) -> None:
     """Refuse the user's own server if it is from before an update. Each call that it rejects would fail a task."""
-    if not url and not find_membership() and (difference := describe_old_server(load().data_dir)):
+    if url or find_membership():
+        return
+    if difference := describe_old_server(load().data_dir):
         raise SettingsError(f"{difference}; to finish the update, type: {RESTART}")
 
 
