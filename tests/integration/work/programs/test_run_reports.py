@@ -156,7 +156,7 @@ async def test_a_program_reports_and_a_person_answers(asking: RawClient, shared:
     assert "stop now" in late.err
     assert [each["text"] for each in (await report(asking))["parts"]] == ["a, b", "c"]
     await asking.call("task.ask", id="t-1", instanceId="w", question="It works already", kind="no change")
-    assert "asks you" in (await run_command(tmp_path, "task", "list", environment=server)).out
+    assert "changed nothing" in (await run_command(tmp_path, "task", "list", environment=server)).out
     token = ("--token-file", shared.data_dir / "token")
     accepted = await run_command(tmp_path, "task", "answer", "t-1", "--accept", *token, environment=server)
     assert accepted.out == "t-1 is completed.\n"
