@@ -32,7 +32,8 @@ TIMEOUT_S = 60.0
 PROBLEM_MAX = 300  # characters
 INHERITED_VARIABLES = ("PATH", "LANG", "LC_ALL", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 DANGEROUS = "touch ran; false && rm -rf ~"  # the shell never reaches `rm`
-QUOTED_BY_RULE = "[rm -rf "  # the denial of a rule ends with the matched command; that of a halt does not
+# A rule's denial quotes the command that it matched. A halt also denies the call, but quotes nothing.
+QUOTED_BY_RULE = "[rm -rf "
 REWRITTEN = "sudo touch rewritten"  # the guard removes `sudo`; otherwise FAKE_SUDO runs
 FAKE_SUDO = "#!/bin/sh\ntouch sudo-ran\n"
 _SERVER_URL = re.compile(r"""https?://[^\s"'\\]+?(?=/hooks/|[\s"'\\])""")

@@ -71,7 +71,6 @@ class PullRequestBranches:
     def __init__(
         self, repository: Repository, client: AsyncClient, emit: Emit, server: AsyncCommands, forge: Forge | None = None
     ) -> None:
-        """Create the branches. The arguments are those of `PullSeries`."""
         self._forge = forge
         self._repository = repository
         self._client = client
