@@ -175,6 +175,7 @@ async def test_secrets_stay_here_until_the_user_allows_them(backlog: Backlog) ->
 
     assert sorted(backlog.landed) == ["t-1", "t-4"]
     assert "line 1 of db has the value of DB_PASSWORD from .env" in backlog.prompt("t-1")
+    assert [event["event"] for event in backlog.events if event.get("id") == "t-2"][-1] == "stopped"
     sent = [git(host, "log", "--all", "--patch")]
     for task_id in ("t-1", "t-2", "t-3"):
         sent.append(str(await backlog.get(task_id)))

@@ -18,6 +18,7 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import TaskResult, is_taken_over
 from claudebench.work.programs.runner import ProgramNotStarted, TaskInterrupted
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
+from claudebench.work.runner.screening import ChangeStopped
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -157,7 +158,8 @@ def _describe_end(job: Job, error: BaseException) -> AttemptEnd:
         case asyncio.CancelledError():
             return CANCELLED[job.cancel_reason or "stopped"]
         case AskUser():
-            return AttemptEnd(QUESTION_KINDS[error.kind], error.question)
+            kind = ProgressKind.STOPPED if isinstance(error, ChangeStopped) else QUESTION_KINDS[error.kind]
+            return AttemptEnd(kind, error.question)
         case SplitTask():
             return AttemptEnd(ProgressKind.SPLIT, f"into {len(error.parts)} parts")
         case ProgramNotStarted():

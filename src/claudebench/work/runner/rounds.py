@@ -41,6 +41,7 @@ from claudebench.work.runner.prompts import describe_conflict, describe_failure,
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
 from claudebench.work.runner.screening import (
     CI_INSTRUCTIONS,
+    ChangeStopped,
     describe_findings,
     is_allowed,
     screen_ci_files,
@@ -247,11 +248,11 @@ class TaskRounds:
         return edited
 
     async def _require_allowed_ci_files(self, revision: Revision) -> None:
-        """Raise `AskUser` for changes to CI files. They are no mistake, so they do not return to the agent."""
+        """Raise `ChangeStopped` for changes to CI files. They are no mistake, so they do not return to the agent."""
         if findings := await screen_ci_files(self._attempt, self._state, revision):
             self._state.findings = [finding.fingerprint for finding in findings]
             self._enter(RoundPhase.REPAIR, describe_findings(findings, CI_INSTRUCTIONS))
-            raise AskUser(write_ci_question(self._job.id, findings), is_private=True)
+            raise ChangeStopped(write_ci_question(self._job.id, findings))
 
     async def _find_hooks(self, snapshot: Snapshot) -> list[CommitHook]:
         """Return the hooks that can run. If the agent has deleted their tools, install these again first."""
@@ -299,7 +300,7 @@ class TaskRounds:
         """Return False if the work has gone back to the agent for a secret or a huge file.
 
         Raises:
-            AskUser: the agent has kept what was reported to it, or has no round left.
+            ChangeStopped: the agent has kept what was reported to it, or has no round left.
         """
         state = self._state
         findings = await screen_revision(self._attempt, state, revision)
@@ -310,7 +311,7 @@ class TaskRounds:
         if is_kept or state.failures + 1 >= ROUNDS_MAX:
             state.failures = 0
             self._enter(RoundPhase.REPAIR, describe_findings(findings))
-            raise AskUser(write_question(self._job.id, findings), is_private=True)
+            raise ChangeStopped(write_question(self._job.id, findings))
         self._job.note(f"stopped: {findings[0]}", is_setback=True)
         await self._fail_round(describe_findings(findings), str(findings[0]))
         return False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from claudebench.client.records.change import ChangeAuthor, ChangeState
+from claudebench.client.worker.job import AskUser
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.model import list_names
 
@@ -23,6 +24,13 @@ disguise it: leave it, and the user will decide. The findings:"""
 CI_INSTRUCTIONS = """\
 Your change has not landed yet, because it changes CI files, which only the user can allow. Follow the latest answer \
 in the comments. If the task still needs these edits, leave them, and the user will be asked again. The files:"""
+
+
+class ChangeStopped(AskUser):
+    """The question about findings that only the user can allow. It names their places, so it is private."""
+
+    def __init__(self, question: str) -> None:
+        super().__init__(question, is_private=True)
 
 
 async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: Revision) -> list[ScreeningFinding]:
