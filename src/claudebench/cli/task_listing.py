@@ -39,14 +39,13 @@ def describe_changes(client: TerminalClient, tasks: Sequence[Task]) -> dict[str,
     if not tasks:
         return {}
     from claudebench.work.review.items import read_item
-    from claudebench.work.review.status import SAME_AS_TASK
 
     records: dict[str, ChangeRecord] = {}
     for start in range(0, len(tasks), IDS_PER_CALL):
         ids = [task.id for task in tasks[start : start + IDS_PER_CALL]]
         records |= {record.task_id: record for record in client.change.list(ids=ids).changes}
     items = [read_item(task, records.get(task.id)) for task in tasks if task.id in records or task.question]
-    return {item.id: item.label for item in items if item.status and item.status not in SAME_AS_TASK}
+    return {item.id: item.label_beside_task for item in items if item.label_beside_task}
 
 
 def describe_listed_changes(

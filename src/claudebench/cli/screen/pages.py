@@ -11,6 +11,7 @@ from claudebench.base.machine.workspace import shorten_workspaces, without_hash
 from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
+from claudebench.work.review.status import ChangeStatus, derive_question_status
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -185,7 +186,7 @@ def read_tasks(client: TerminalClient) -> ScreenPage:
 
 
 def _state(task: Task) -> str:
-    return "asks you" if task.question else task.status
+    return derive_question_status(task.question.kind).words if task.question else task.status
 
 
 def read_files(client: TerminalClient) -> ScreenPage:
@@ -337,7 +338,8 @@ def _describe_task_question(task: AskingTask) -> str:
     if task.question.kind == "budget":
         return f"{task_id} has used up its budget; to continue: claudebench budget raise {task_id} {option}"
     text = shorten(task.question.text, QUESTION_CHARACTERS, placeholder=" …")
-    return f"{task_id} asks you: {text}; to answer: claudebench task answer {task_id} TEXT {option}"
+    status = ChangeStatus(task.status)
+    return f"{task_id} {status.words}: {text}; to answer: claudebench task answer {task_id} TEXT {option}"
 
 
 def describe_halt(halt: HaltInfo) -> str:

@@ -142,6 +142,15 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         return self.status.words if self.status else ""
 
     @property
+    def label_beside_task(self) -> str:
+        """The words to show beside its task's own status, or '' if they would only repeat that."""
+        if self.status in {ChangeStatus.NOT_FINISHED, ChangeStatus.FAILED, ChangeStatus.COMPLETED}:
+            return ""
+        if self.status is ChangeStatus.WORKING and not self.change_id:  # a session may never make a change
+            return ""
+        return self.label
+
+    @property
     def check_notes(self) -> list[str]:
         """The facts that strengthen or weaken a passed check."""
         if not self.change or self.change.check.state != "passed":

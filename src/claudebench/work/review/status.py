@@ -165,10 +165,6 @@ QUEUE_COLUMNS = (
     ChangeStatus.PULL_REQUEST,
 )
 """The columns of the merge queue on the dashboard. A status without a column is shown under its heading."""
-SAME_AS_TASK = frozenset(
-    {ChangeStatus.NOT_FINISHED, ChangeStatus.WORKING, ChangeStatus.BLOCKED, ChangeStatus.FAILED, ChangeStatus.COMPLETED}
-)
-"""The statuses that add nothing where the task's own status is shown."""
 
 
 class TaskDelivery(Enum):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from html import unescape
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 import pytest
@@ -13,11 +13,14 @@ from tests.integration.command_line import run_command
 from tests.support.pages import read_page
 from tests.support.sample_changes import add_landed, begin_task, record_outcome, report_change, sample_change
 
+from claudebench.cli.client import TerminalClient
+from claudebench.cli.screen.pages import read_problems, read_status_lines, read_tasks
+from claudebench.testing import serve
 from claudebench.work.model import TaskStage
-from claudebench.work.review.status import SAME_AS_TASK, STATUS_TABLE, ChangeStatus
+from claudebench.work.review.status import STATUS_TABLE, ChangeStatus
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Mapping
     from pathlib import Path
 
     from claudebench.testing import RawClient, Server
@@ -124,9 +127,47 @@ async def test_the_task_commands_have_the_same_words(
     explained = (await run_command(tmp_path, "task", "why", "t-1", environment=variables)).out
 
     shown = dict(re.findall(r"^(t-\d+)\t\w+, (.+?)\t", listed, re.MULTILINE))
-    assert shown == {id_: status.words for id_, status in statuses.items() if status not in SAME_AS_TASK}
+    assert shown == {id_: status.words for id_, status in statuses.items()}
     assert find_text(r"\nchange\s+(\w+)", got) == ChangeStatus.LANDED.words
     assert find_text(r"\nChange: (\w+)", explained) == ChangeStatus.LANDED.words
+
+
+async def test_the_home_screen_has_the_same_words(tmp_path: Path) -> None:
+    """Its page of open tasks and its alerts name what a task waits for as review does."""
+    async with serve(tmp_path / "data") as server, server.client() as worker:
+        await worker.call("task.ask", **await begin_task(worker, "Ask"), question="It works", kind="no change")
+
+        with TerminalClient(server.url) as terminal:
+            (alert,) = read_status_lines(terminal).alerts
+            (row,) = read_tasks(terminal).rows
+
+    assert alert.startswith(f"t-1 {ChangeStatus.NO_CHANGE.words}: It works")
+    assert row[-1] == ChangeStatus.NO_CHANGE.words
+
+
+class OlderServerClient(TerminalClient):
+    """A client that receives `problem.list` as it was before changes had a status."""
+
+    def call(self, method: str, metadata: Mapping[str, Any] | None = None, /, **params: Any) -> Any:
+        """Return the server's reply without the newer fields."""
+        reply = super().call(method, metadata, **params)
+        del reply["changeGroups"]
+        for task in reply["asking"]:
+            del task["status"]
+        return reply
+
+
+async def test_the_problems_of_an_older_server_are_read_in_part(tmp_path: Path) -> None:
+    """After an update, `status` still shows the kinds of problem that have not changed."""
+    async with serve(tmp_path / "data") as server, server.client() as worker:
+        await worker.call("task.ask", **await begin_task(worker, "Ask"), question="Why?")
+        await worker.call("task.fail", **await begin_task(worker, "Fail"), error="It broke")
+
+        with OlderServerClient(server.url) as terminal:
+            problems = read_problems(terminal, limit=1)
+
+    assert [task.id for task in problems.tasks] == ["t-2"]
+    assert problems.asking == []
 
 
 async def test_a_closed_report_of_a_merge_leaves_review(client: RawClient, workspace: str) -> None:

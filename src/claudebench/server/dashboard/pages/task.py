@@ -41,7 +41,7 @@ from claudebench.work.domains.changes import changes as change_commands
 from claudebench.work.domains.changes.model import ChangeGetRequest
 from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles, read_metadata
 from claudebench.work.review.items import add_forge_records, read_item
-from claudebench.work.review.status import ChangeStatus, describe_obstacle
+from claudebench.work.review.status import describe_obstacle
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -138,10 +138,7 @@ class TaskRow(NamedTuple):
     @property
     def status_tag(self) -> str:
         """The words of its change's status, unless its own state says the same."""
-        repeats_state = {ChangeStatus.NOT_FINISHED, ChangeStatus.FAILED, ChangeStatus.COMPLETED}
-        if self.item and not self.item.change_id:  # a session may have it, and never make a change
-            repeats_state.add(ChangeStatus.WORKING)
-        return self.item.label if self.item and self.item.status not in repeats_state else ""
+        return self.item.label_beside_task if self.item else ""
 
     @property
     def since_ms(self) -> int:
