@@ -7,6 +7,7 @@ import os
 import sys
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 import pytest
 from tests.forge.forge_workers import WORKSPACE, ForgeUser
@@ -164,7 +165,7 @@ async def test_a_worker_outlasts_an_outage(hosted: HostedRepository, server: Ser
 
 
 async def test_a_mistake_stops_the_start(terminal: ForgeTerminal, hosted: HostedRepository, tmp_path: Path) -> None:
-    """An unknown label, or a missing push right, permission or token, gets one line before even the check runs."""
+    """An unknown label, an outage, or a missing push right, permission or token gets one line before any check."""
 
     async def refusal(*options: str) -> str:
         result = await terminal.work(*options, check="touch ~/checked")
@@ -173,6 +174,10 @@ async def test_a_mistake_stops_the_start(terminal: ForgeTerminal, hosted: Hosted
         return line
 
     assert 'no label "agnets"' in await refusal("--issues", "agnets")
+    # The forge's API answers, but git finds nobody there, as when an outage begins between the two.
+    git(terminal.clone, "config", "http.curloptResolve", f"{urlsplit(hosted.url).netloc}:127.0.0.2")
+    assert "origin cannot be reached" in await refusal(*BOTH)
+    git(terminal.clone, "config", "--unset", "http.curloptResolve")
     git(terminal.clone, "config", "--unset", "credential.helper")
     assert "cannot push to origin" in await refusal(*BOTH)
     terminal.token = hosted.gitea.tokens[STRANGER]

@@ -19,7 +19,7 @@ from claudebench.work.forge.api.discovery import open_forge
 from claudebench.work.forge.api.model import ForgeError, ForgeThread
 from claudebench.work.forge.pulls.branches import find_remote
 from claudebench.work.git.command import GitError
-from claudebench.work.merge_queue.refs import NETWORK_S, NO_PROMPTS, LandingRefs, MergeQueuePaused
+from claudebench.work.merge_queue.refs import NETWORK_S, NO_PROMPTS, OUTAGE, LandingRefs, MergeQueuePaused
 from claudebench.work.progress import ignore_progress
 from claudebench.work.runner.project.choice import RemoteTarget
 
@@ -163,6 +163,8 @@ async def _list_remote_ref(git: Git, remote: str, ref: str) -> str:
 
 
 def _cannot_push(remote: str, cause: BaseException | None) -> SettingsError:
+    if outage := OUTAGE.search(str(cause)):
+        return SettingsError(f"The remote {remote} cannot be reached ({outage[0].lower()}); try again later.")
     return SettingsError(
         f"Git cannot push to {remote} without a prompt ({str(cause) or 'no reply'}); "
         "give it an SSH key or a credential helper for an account with write access."
