@@ -11,7 +11,6 @@ from claudebench.base.machine.workspace import shorten_workspaces, without_hash
 from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
-from claudebench.work.review.status import ChangeStatus, derive_question_status
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -186,6 +185,8 @@ def read_tasks(client: TerminalClient) -> ScreenPage:
 
 
 def _state(task: Task) -> str:
+    from claudebench.work.review.status import derive_question_status
+
     return derive_question_status(task.question.kind).words if task.question else task.status
 
 
@@ -329,6 +330,8 @@ def _describe_pause(pause: WorkerPause) -> str:
 
 
 def _describe_task_question(task: AskingTask) -> str:
+    from claudebench.work.review.status import ChangeStatus
+
     task_id = task.id
     option = f"--workspace {task.workspace}"
     if task.question.kind == "taken over":
