@@ -142,7 +142,9 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     Args:
         files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
         warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
-        summary: what the agent wrote about its work.
+        summary: the commit message without our trailer, and without a subject that only repeats the task's title.
+        note: what the agent has written for the reviewer. It is in no commit.
+        refused_calls: the agent's tool calls that did not run, because the guard or the user did not allow them.
         message: the verbatim message of each commit of a landed change; '' for work that has not landed.
         agent: the name of the program that made it, such as `claude:haiku`.
         is_from_user: whether the user has submitted it after a takeover.
@@ -158,6 +160,8 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     warnings: list[str] = []
     check: CheckResult = CheckResult("unchecked")
     summary: str = ""
+    note: str = ""
+    refused_calls: list[str] = []
     message: str = ""
     agent: str = ""
     is_from_user: bool = False
