@@ -54,6 +54,8 @@ class ProgressKind(Enum):
     SPLIT = auto()
     ASKED = auto()
     UNCHANGED = auto()
+    PARTIAL = auto()
+    NO_REPORT = auto()
     OVER_BUDGET = auto()
     TAKEN_OVER = auto()
     REPLIED = auto()
@@ -141,6 +143,8 @@ LABELS = {
     ProgressKind.SPLIT: "split",
     ProgressKind.ASKED: "asks you",
     ProgressKind.UNCHANGED: "changed nothing",
+    ProgressKind.PARTIAL: "partial",
+    ProgressKind.NO_REPORT: "no report",
     ProgressKind.OVER_BUDGET: "over budget",
     ProgressKind.TAKEN_OVER: "taken over",
     ProgressKind.REPLIED: "replied",

@@ -1176,7 +1176,7 @@ class TaskCommands(CommandGroup):
 
     def ask(
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
-        kind: Literal["budget", "no change", "outsider", "question", "taken over"] | None = None,
+        kind: Literal["budget", "no change", "no report", "outsider", "partial", "question", "taken over"] | None = None,  # noqa: E501
         is_private: bool | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""

@@ -134,9 +134,9 @@ class AskingTask(ApiType, kw_only=True):
     question: TaskQuestion
     status: KnownValues[
         "approved", "blocked", "checking", "completed", "dropped", "elsewhere", "failed", "landed", "merge_failed",
-        "merge_requested", "merged", "merged_anyway", "no_change", "not_finished", "not_landed", "outsider",
-        "over_budget", "probably_merged", "pull_request", "question", "queued", "repairing", "sent_back", "set_aside",
-        "stopped", "taken_over", "unpushed", "working",
+        "merge_requested", "merged", "merged_anyway", "no_change", "no_report", "not_finished", "not_landed",
+        "outsider", "over_budget", "partial", "probably_merged", "pull_request", "question", "queued", "repairing",
+        "sent_back", "set_aside", "stopped", "taken_over", "unpushed", "working",
     ]
     member: str = ""
 
@@ -338,9 +338,9 @@ class ChangeGroup(ApiType, kw_only=True):
     member: str
     status: KnownValues[
         "approved", "blocked", "checking", "completed", "dropped", "elsewhere", "failed", "landed", "merge_failed",
-        "merge_requested", "merged", "merged_anyway", "no_change", "not_finished", "not_landed", "outsider",
-        "over_budget", "probably_merged", "pull_request", "question", "queued", "repairing", "sent_back", "set_aside",
-        "stopped", "taken_over", "unpushed", "working",
+        "merge_requested", "merged", "merged_anyway", "no_change", "no_report", "not_finished", "not_landed",
+        "outsider", "over_budget", "partial", "probably_merged", "pull_request", "question", "queued", "repairing",
+        "sent_back", "set_aside", "stopped", "taken_over", "unpushed", "working",
     ]
     count: int
     oldest: list[ChangeTitle]
@@ -2275,9 +2275,10 @@ class TaskQuestion(ApiType, kw_only=True):
     """In the reply to its author: who will read it"""
     cause: KnownValues["rejection", "remarks"] | None = None
     """Set if the instruction rejects a change; `remarks` if it has a pull request's comments"""
-    kind: KnownValues["budget", "no change", "outsider", "question", "taken over"]
-    """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; `taken over`: the
-    user works on the task; `outsider`: its issue needs approval
+    kind: KnownValues["budget", "no change", "no report", "outsider", "partial", "question", "taken over"]
+    """`no change`: the text is the last message of an agent that changed nothing; `partial`: the text is what its agent
+    has left undone; `no report`: its agent has not reported a result; `budget`: used up; `taken over`: the user works
+    on the task; `outsider`: its issue needs approval
     """
     is_private: bool | None = None
     """True if it must not be shown on a forge"""

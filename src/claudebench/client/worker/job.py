@@ -113,14 +113,15 @@ class Paused(ReleaseTask):
 class AskUser(Exception):
     """An exception that releases the task until the user answers a question. It uses no attempt.
 
-    If `kind` is `no change`, the user can also accept the task as done. A question that `is_private` names something
-    on this machine, such as a secret's place or a command, and is never shown on a forge.
+    If `kind` is `no change`, the user can also accept the task as done. With `partial`, the text is what is left to do.
+    With `no report`, an agent has ended without stating its result. A question that `is_private` names something on
+    this machine, such as a secret's place or a command, and is never shown on a forge.
     """
 
     def __init__(
         self,
         question: str,
-        kind: Literal["question", "no change", "budget", "taken over"] = "question",
+        kind: Literal["question", "no change", "partial", "no report", "budget", "taken over"] = "question",
         *,
         is_private: bool = False,
     ) -> None:

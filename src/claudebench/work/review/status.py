@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 # The values of `Task.status` and `TaskQuestion.kind`. If the API gains one, mypy refuses to pass it here.
 TaskState = Literal["pending", "in_progress", "completed", "failed", "cancelled"]
-QuestionKind = Literal["question", "no change", "budget", "taken over", "outsider"]
+QuestionKind = Literal["question", "no change", "partial", "no report", "budget", "taken over", "outsider"]
 UNFINISHED: tuple[TaskState, ...] = ("in_progress", "pending")
 
 
@@ -36,6 +36,8 @@ class ChangeStatus(StrEnum):
     SET_ASIDE = auto()
     STOPPED = auto()  # by a secret, a huge file or a CI file
     QUESTION = auto()
+    PARTIAL = auto()  # its agent has reported that it did only a part
+    NO_REPORT = auto()  # its agent has ended without stating a result
     OUTSIDER = auto()
     TAKEN_OVER = auto()
     OVER_BUDGET = auto()
@@ -113,6 +115,7 @@ class StatusTraits(NamedTuple):
 
 _REVIEW = (NextCommand.REJECT, NextCommand.DROP)
 _DECIDE = (NextCommand.DROP, NextCommand.REJECT)
+_UNFINISHED_WORK = (NextCommand.ANSWER, NextCommand.SUBMIT, NextCommand.CANCEL)
 STATUS_TABLE = {
     ChangeStatus.LANDED: StatusTraits("landed", _REVIEW, waits_for_review=True),
     ChangeStatus.APPROVED: StatusTraits("approved", _REVIEW, listed_under=ChangeStatus.LANDED, waits_for_review=True),
@@ -128,6 +131,8 @@ STATUS_TABLE = {
     ChangeStatus.SET_ASIDE: StatusTraits("set aside", (*_DECIDE, NextCommand.RETRY), waits_for_review=True),
     ChangeStatus.STOPPED: StatusTraits("stopped", (NextCommand.ALLOW, NextCommand.ANSWER, NextCommand.CANCEL)),
     ChangeStatus.QUESTION: StatusTraits("asks you", (NextCommand.ANSWER,), plural="ask you"),
+    ChangeStatus.PARTIAL: StatusTraits("partial", _UNFINISHED_WORK),
+    ChangeStatus.NO_REPORT: StatusTraits("no report", _UNFINISHED_WORK, plural="without a report"),
     ChangeStatus.OUTSIDER: StatusTraits(
         "by an outsider", (NextCommand.ALLOW, NextCommand.CANCEL), plural="by outsiders"
     ),
@@ -211,13 +216,17 @@ def derive_status(  # noqa: PLR0911 - the order of the conditions is the rule
     return _derive_ended(task, change)
 
 
-def derive_question_status(kind: QuestionKind, *, has_findings: bool = False) -> ChangeStatus:
+def derive_question_status(kind: QuestionKind, *, has_findings: bool = False) -> ChangeStatus:  # noqa: PLR0911
     """Return the status of a task that waits for `task.answer`."""
     match kind:
         case "question":
             return ChangeStatus.STOPPED if has_findings else ChangeStatus.QUESTION
         case "no change":
             return ChangeStatus.NO_CHANGE
+        case "partial":
+            return ChangeStatus.PARTIAL
+        case "no report":
+            return ChangeStatus.NO_REPORT
         case "budget":
             return ChangeStatus.OVER_BUDGET
         case "taken over":

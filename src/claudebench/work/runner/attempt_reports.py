@@ -44,6 +44,8 @@ CANCELLED = {
 QUESTION_KINDS = {
     "question": ProgressKind.ASKED,
     "no change": ProgressKind.UNCHANGED,
+    "partial": ProgressKind.PARTIAL,
+    "no report": ProgressKind.NO_REPORT,
     "budget": ProgressKind.OVER_BUDGET,
     "taken over": ProgressKind.TAKEN_OVER,
 }

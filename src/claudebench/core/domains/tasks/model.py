@@ -33,10 +33,11 @@ Text = Annotated[str, Meta(min_length=1, max_length=TEXT_MAX)]
 MESSAGE_MAX = 4_000  # characters
 Message = Annotated[str, Meta(min_length=1, max_length=MESSAGE_MAX)]
 QuestionKind = Annotated[
-    Literal["question", "no change", "budget", "taken over", "outsider"],
+    Literal["question", "no change", "partial", "no report", "budget", "taken over", "outsider"],
     Meta(
-        description="`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; "
-        "`taken over`: the user works on the task; `outsider`: its issue needs approval"
+        description="`no change`: the text is the last message of an agent that changed nothing; "
+        "`partial`: the text is what its agent has left undone; `no report`: its agent has not reported a result; "
+        "`budget`: used up; `taken over`: the user works on the task; `outsider`: its issue needs approval"
     ),
 ]
 Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
