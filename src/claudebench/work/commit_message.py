@@ -1,4 +1,4 @@
-"""Turns an agent's summary into a commit message in the project's style.
+"""Writes the commit message of a change.
 
 The agent writes the message. Its subject and trailers are kept, and its body is wrapped. One trailer is added, which
 names the task, its change and the revision:
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 LINE_LENGTH = 72
 FULL_LINE_LENGTH = 60  # a shorter line was broken on purpose, so the next one is not joined to it
 SUBJECT_LENGTH_MAX = 120  # a longer first line is prose
+PRINTED_LENGTH_MAX = 4_000  # longer output is a log, of which only the end is kept
 FOLLOW_UP = " (follow-up)"  # a marker in the subjects of stored commits; do not reword it
 NEXT_MESSAGE = "\n\n[The next commit of this change:]\n\n"
 MESSAGE_CUT = "\n[The rest of this message is cut off]"
@@ -35,30 +36,6 @@ LIST_MARKER = re.compile(r" {0,3}([-*+]|\d{1,9}[.)]) {1,4}")
 MESSAGE_END = re.compile(r"(?m)^(---+|. -+ >8 -+)$")  # git ignores the trailers below such a line
 CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 CONVENTIONAL_SUBJECT = re.compile(r"(feat|fix|docs|style|refactor|perf|test|build|ci|chore|revert)(\(.+\))?!?: \S")
-CHAT = re.compile(
-    r"(I|I['\u2019]\w+|Here|Done|Perfect|Great|Sure|OK|Okay|All (\d+ )?(tests|checks|done)|Summary|The task)\b(?![/-])"
-    r"|(What (has |I )?changed|Changes made)$|#+ |[-*>|] |```|.*[:!?]$"
-)
-"""A first line that addresses the user, or begins a Markdown report."""
-MESSAGE_HEADING = re.compile(r"(?im)^(?:[#* ]*commit message[*]*|.{0,200}\bcommit message[*]*:[*]*) *\n")
-REPLY_HEADING = re.compile(r"(?m)^[#* ]*Reply[*]*:[*]*")
-FENCED_MESSAGE = re.compile(r"```[\w-]*\n(.*?)\n```(?!.*```)", re.DOTALL)
-PREAMBLE = re.compile(r".*[.!:]\n\n(---+\n+)?")
-"""A remark such as `All tests pass.`, with which a model often begins its last message."""
-REPORTS_PROGRESS = re.compile(r"\b(pass(es|ed|ing)?|green|done|complete|finished|in place|ready|works)\b")
-MARKDOWN_EMPHASIS = re.compile(
-    r"(?m)(?P<code>```(?s:.*?)```|`[^`\n]+`|^(?: {4}|\t).*)"
-    r"|^#{2,6} +"
-    r"|(?<!\S)\*\*(?P<bold>\w[^*\n]*[\w:.])\*\*(?![\w/])"
-)
-"""A heading's marker or bold text. Code matches first, so that it can be kept as it is."""
-CLOSING_OFFER = re.compile(
-    r"(?m)(^|(?<=[.!?] ))"
-    r"(Want me to|(Do you|Would you) (also )?(want|like)|(Should|Shall) I|Let me know if"
-    r"|(Is there a|A)nything else(?=[^.!\n]{0,300}\?))\b"
-    r"((?![.!?]\s|\n\n)[\s\S]){0,300}\Z"
-)
-"""A last sentence such as `Want me to add a test?`."""
 
 
 class CommitStyle(NamedTuple):
@@ -72,87 +49,24 @@ class CommitStyle(NamedTuple):
     subjects: tuple[str, ...] = ()
     sign_off: str = ""
 
-    @property
-    def has_full_stops(self) -> bool:
-        """Whether subjects commonly end with a full stop."""
-        return sum(subject.endswith(".") for subject in self.subjects) > len(self.subjects) / 4
 
+def read_printed_message(output: str) -> str:
+    """Return the output of a user's program if all of it has the form of a commit message, or else ''.
 
-def split_reply(summary: str) -> tuple[str, str]:
-    """Return a summary without its reply to reviewers, and that reply or ''."""
-    message, *replies = REPLY_HEADING.split(summary)
-    return message.strip(), "".join(replies).strip()
-
-
-def split_offer(text: str) -> tuple[str, str]:
-    """Return a text without its closing offer to the user, and that offer or ''."""
-    offer = CLOSING_OFFER.search(text)
-    return (text[: offer.start()].rstrip(), offer[0]) if offer else (text, "")
-
-
-def without_chat(body: str) -> str:
-    """Return a commit body without Markdown emphasis, and without a closing offer above or below its trailers."""
-    plain = MARKDOWN_EMPHASIS.sub(r"\g<code>\g<bold>", body.rstrip())
-    plain, _ = split_offer(plain)
-    prose, trailers = _split_trailers(plain)
-    prose, offer = split_offer(prose)
-    if not offer:
-        return plain
-    return "\n\n".join([prose, "\n".join(trailers)]).strip("\n")
-
-
-def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> str:
-    """Return the commit message in a summary, or '' if the summary has no subject line.
-
-    `is_log` means that the summary is a plain program's output. A single line such as `3 files changed` is then no
-    subject.
+    That is a subject, an empty line and a body, or only a subject as Conventional Commits defines it.
     """
-    message = MESSAGE_HEADING.split(_sanitise(summary), maxsplit=1)[-1].strip()
-    if found := _read_message(message, style, is_log=is_log):
-        return found
-    preamble = PREAMBLE.match(message)
-    if is_log or not preamble:
+    if len(output) > PRINTED_LENGTH_MAX:
         return ""
-    # A report's heading or code sample can follow a remark too, so a subject needs more evidence here.
-    rest = message[preamble.end() :]
-    found = _read_message(rest, style, is_log=True)
-    if CONVENTIONAL_SUBJECT.match(found):
-        return found
-    # Any other sentence may itself be the subject, with a full stop that the project does not use.
-    is_remark = CHAT.match(preamble[0].partition("\n")[0]) or REPORTS_PROGRESS.search(preamble[0])
-    return found if is_remark and rest[:1].isalpha() else ""
+    message = _sanitise(output).strip()
+    subject, _, rest = message.partition("\n")
+    has_form = rest.startswith("\n") if rest else CONVENTIONAL_SUBJECT.match(subject)
+    return message if has_form and len(subject) <= SUBJECT_LENGTH_MAX else ""
 
 
-def has_message_heading(summary: str) -> bool:
-    """Return whether a summary introduces its commit message with a line such as `Commit message:`."""
-    return bool(MESSAGE_HEADING.search(_sanitise(summary)))
-
-
-def has_full_message(summary: str) -> bool:
-    """Return whether a summary has a commit message that cannot be mistaken for a short remark."""
-    message = find_message(summary, CommitStyle())
-    return "\n" in message or bool(CONVENTIONAL_SUBJECT.match(message))
-
-
-def _read_message(message: str, style: CommitStyle, *, is_log: bool) -> str:
-    if fenced := FENCED_MESSAGE.match(message):
-        message = fenced[1].strip()
-    subject, _, body = message.partition("\n")
-    subject = re.sub(r"^(\*\*|`)([^*`]+)\1$", r"\2", subject.strip())
-    if len(subject) > SUBJECT_LENGTH_MAX:
-        return ""
-    if not CONVENTIONAL_SUBJECT.match(subject):
-        stands_alone = body.startswith("\n") if body else not is_log
-        is_sentence = subject.endswith(".") and not style.has_full_stops
-        if not stands_alone or is_sentence or " " not in subject or CHAT.match(subject):
-            return ""
-    return "\n\n".join([subject, without_chat(body.lstrip("\n"))]).strip()
-
-
-def default_message(task_text: str, summary: str) -> str:
-    """Return a message for a summary without a subject. The task's first line becomes the subject."""
-    body = without_chat(summary.strip())
-    return f"{_subject_for(task_text)}\n\n{body}".strip()
+def default_message(task_text: str) -> str:
+    """Return the message of a change for which nobody has written one: the task's first line, shortened."""
+    line = " ".join(_sanitise(task_text).strip().partition("\n")[0].split())
+    return line if len(line) <= LINE_LENGTH else f"{textwrap.wrap(line, LINE_LENGTH - 3)[0]}..."
 
 
 def write_message(message: str, task_id: str, change_id: str, revision: int) -> str:
@@ -199,7 +113,7 @@ def read_summary(message: str, title: str) -> str:
     """Return a commit's message as a task's summary. The subject is left out if it only repeats the task's title."""
     summary = without_task_trailer(message)
     subject, _, body = summary.partition("\n")
-    if subject.removesuffix(FOLLOW_UP) in {title, _subject_for(title)}:
+    if subject.removesuffix(FOLLOW_UP) in {title, default_message(title)}:
         summary = body.strip()
     return fit(summary, SUMMARY_BYTES_MAX)
 
@@ -218,11 +132,6 @@ def _sanitise(text: str) -> str:
     """Return a bounded text without control characters, trailing spaces, or anything that looks like our trailer."""
     lines = CONTROL_CHARACTER.sub("", fit(text, SUMMARY_BYTES_MAX)).split("\n")
     return OUR_KEY.sub(r"\1 -", "\n".join(line.rstrip() for line in lines))
-
-
-def _subject_for(task_text: str) -> str:
-    line = " ".join(_sanitise(task_text).strip().partition("\n")[0].split())
-    return line if len(line) <= LINE_LENGTH else f"{textwrap.wrap(line, LINE_LENGTH - 3)[0]}..."
 
 
 def _split_trailers(body: str) -> tuple[str, list[str]]:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.client.generated.types import Task
+    from claudebench.client.records.change import CodeChange
 
 OptionalFields = TypeVar("OptionalFields", bound=msgspec.Struct)
 
@@ -42,9 +43,11 @@ CHECK_BYTES_MAX = 8_000
 SUMMARY_BYTES_MAX = 8_000
 MESSAGES_BYTES_MAX = 18_000  # two full summaries, wrapped and with their trailers
 FILES_BYTES_MAX = 12_000
+QUESTION_BYTES_MAX = 4_000
 REASON_BYTES_MAX = 1_000
 SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
 
+REFUSED_CALLS_MAX = 10
 NAMES_SHOWN = 5
 OUTPUT_LINES_SHOWN = 15
 FAILURE_LINES_SHOWN = 15
@@ -94,6 +97,23 @@ class Feedback(TypedDict, total=False):
     output: str  # the end of what the check, the hook or the Git host printed, or the screening findings
 
 
+class ReviewRemarks(NamedTuple):
+    """What a reviewer reads about a change besides its commits: the fields of `CodeChange` with the same names."""
+
+    note: str = ""
+    refused_calls: Sequence[str] = ()
+
+    @classmethod
+    def of(cls, details: CodeChange) -> ReviewRemarks:
+        """Return the fields that a change's details have."""
+        return cls(details.note, details.refused_calls)
+
+    def add_to(self, details: CodeChange) -> None:
+        """Set the fields in a change's details."""
+        details.note = self.note
+        details.refused_calls = list(self.refused_calls)
+
+
 class RoundPhase(StrEnum):
     """The next step for the work in a worktree."""
 
@@ -109,7 +129,9 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         agent: the name of the program that ran last, with its model if one was chosen.
         has_preset: whether that program is an agent's preset, and not a command of the user.
         conversation: the id with which that program's conversation can be resumed.
-        summary: what the agent last wrote about its work.
+        summary: why the last run has left the work unfinished, or the end of what a command of the user has printed.
+        note: what the agent has written for the reviewer.
+        refused_calls: the agent's tool calls that were denied.
         message: the commit message that the agent has written; '' if it has written none.
         is_reworded: that message is meant to replace the one that has landed, even if no file changes.
         reply: the agent's answer to the reviewers of its pull request, until it is handed to the server.
@@ -135,6 +157,8 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     has_preset: bool = False
     conversation: str = ""
     summary: str = ""
+    note: str = ""
+    refused_calls: list[str] = []
     message: str = ""
     is_reworded: bool = False
     reply: str = ""
@@ -159,19 +183,27 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         """Who has written the work."""
         return ChangeAuthor(self.agent, self.is_from_user)
 
+    @property
+    def remarks(self) -> ReviewRemarks:
+        """What review shows beside the commit."""
+        note = fit(join_paragraphs(self.summary, self.note), SUMMARY_BYTES_MAX)
+        return ReviewRemarks(note, tuple(self.refused_calls))
+
     def enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
         """Go to a phase, with the reason why the change has come back, if it has."""
         self.phase = phase
         self.feedback = feedback or {}
 
     def inherit(self, earlier: RoundState) -> None:
-        """Continue the conversation, and keep the commit message, of a worktree that was removed."""
+        """Continue the conversation, and keep the commit message and the note, of a worktree that was removed."""
         self.agent = earlier.agent
         self.has_preset = earlier.has_preset
         self.conversation = earlier.conversation
         self.instructions_read = earlier.instructions_read
         self.folder = earlier.folder
         self.message = earlier.message
+        self.note = earlier.note
+        self.refused_calls = earlier.refused_calls
         self.request = earlier.request
 
     def begin_attempt(self, landed_revision: int) -> None:
@@ -196,11 +228,15 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         self.has_preset = has_preset
         self.conversation = conversation
 
-    def set_description(self, summary: str, message: str, *, is_reworded: bool) -> None:
-        """Record what was written about the work."""
-        self.summary = summary
-        self.message = message
-        self.is_reworded = is_reworded
+    def add_note(self, note: str) -> None:
+        """Record a new note for the reviewer, who has not seen the earlier one if this run was a repair."""
+        if self.phase is RoundPhase.REPAIR and self.note not in note:
+            note = self.note if note in self.note else join_paragraphs(self.note, note)
+        self.note = fit(note, SUMMARY_BYTES_MAX)
+
+    def add_refused_calls(self, calls: Sequence[str]) -> None:
+        """Record the denied calls of a run, after those of earlier runs."""
+        self.refused_calls = list(dict.fromkeys([*self.refused_calls, *calls]))[:REFUSED_CALLS_MAX]
 
     def finish_work(self, request: str, rejections: int) -> None:
         """Record which request and how many rejections the finished work takes into account."""
@@ -346,6 +382,11 @@ def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
         length = len(text) * bytes_max // size  # an estimate, because characters differ in size
         text = text[len(text) - length :] if keep_end else text[:length]
     return text
+
+
+def join_paragraphs(*texts: str | None) -> str:
+    """Return the texts that are not empty, with an empty line between them."""
+    return "\n\n".join(filter(None, texts))
 
 
 def keep_last_words(text: str, bytes_max: int) -> str:

@@ -1,11 +1,28 @@
 -- runs: what happens while a worker runs a program for a task. The worker reads it when the program has ended.
--- uses  clock task agent_sessions
--- KEYS  task work
+-- uses  task persons agent_sessions
+-- KEYS  task work session
+--
+-- A task keeps the record of its latest run, with these fields:
+--   epoch           the attempt to which the run belongs
+--   needs_report    the program is an agent, so only its report can complete the task
+--   ends_at_report  the agent is to stop as soon as it has reported
+--   session         the session of the agent, once one of its hooks has arrived
+--   report          the report as JSON, and `outcome`, its outcome
+--   has_returned    the tool call that has made the report has ended
+--   asked           the agent was asked for its report: 'waiting' while it had background jobs, else 'idle'
+--   questions       the ids of the questions about its tool calls, by the hash of the call
+--   refused         its tool calls that were denied, oldest first
 
 -- Returns the number and epoch of the task for which a worker has started session i or its parent, or nil.
 local function started_for(i)
   local session = session_of(i)
   return string.match(redis.call('HGET', k_work(session), 'startedFor') or '', '^(%d+) (%d+)$')
+end
+
+-- Returns whether session i has only inherited task n from its agent: as a subagent, or as a program in its shell.
+local function is_helper(i, n)
+  local starter = redis.call('HGET', k_session(i), 'startedBy') or ''
+  return session_of(i) ~= i or starter ~= i and started_for(starter) == tostring(n)
 end
 
 -- Returns task n if it is in progress in this epoch, else nil. The epoch '' matches any attempt.
@@ -16,19 +33,51 @@ local function running_task(n, epoch)
   return t
 end
 
--- Returns what was recorded about a task's current attempt, as {name = {ms, value, is_read}}.
-local function read_facts(t)
-  local run = redis.call('HGET', k_task(t.n), 'run')
-  if not run then return {} end
-  local epoch, facts = unpack(cmsgpack.unpack(run))
-  return epoch == t.epoch and facts or {}
+-- Returns the running task for which a worker has started session i, or nil. A hook can name any task, so a task of
+-- another member does not count.
+local function task_of_run(i)
+  local t = running_task(started_for(i))
+  if t and member_of(t.owner) == member_of(i) then return t end
 end
 
-local function write_facts(t, facts) redis.call('HSET', k_task(t.n), 'run', cmsgpack.pack({t.epoch, facts})) end
+local function new_run(t) return {epoch = t.epoch, questions = {}, refused = {}} end
 
--- Records a fact about a task's current attempt. The value nil removes it.
-local function set_fact(t, name, value)
-  local facts = read_facts(t)
-  facts[name] = value and {ms = now_ms, value = value}
-  write_facts(t, facts)
+-- Returns the record of the latest run in a task's current attempt.
+local function load_run(t)
+  local packed = redis.call('HGET', k_task(t.n), 'run')
+  local run = packed and cmsgpack.unpack(packed)
+  return run and run.epoch == t.epoch and run or new_run(t)
+end
+
+local function store_run(t, run) redis.call('HSET', k_task(t.n), 'run', cmsgpack.pack(run)) end
+
+-- Records the question about a tool call. The id nil removes it.
+local function set_question(t, call_hash, id)
+  local run = load_run(t)
+  run.questions[call_hash] = id
+  store_run(t, run)
+end
+
+-- Discards an agent's report, because it no longer describes the work. The agent is asked for a new one.
+local function withdraw_report(t)
+  local run = load_run(t)
+  if not run.needs_report or not run.report then return end
+  run.report = nil
+  run.outcome = nil
+  store_run(t, run)
+end
+
+-- Records that a tool call of session i has ended. Returns whether it has made the report, and ends the run.
+-- The first call that ends after a report has made it. Any later call may have changed the work, or failed unseen.
+local function end_call(i)
+  local t = task_of_run(i)
+  local run = t and load_run(t)
+  if not run or not run.report then return false end
+  if not run.has_returned and not is_helper(i, t.n) then
+    run.has_returned = true
+    store_run(t, run)
+    return run.ends_at_report or false
+  end
+  if run.outcome == 'completed' or run.outcome == 'split' then withdraw_report(t) end
+  return false
 end

@@ -17,6 +17,11 @@ FOLLOW = (
     "Act on this now. Where it differs from your task or from earlier instructions, the latest instruction counts. "
     "If you have reported to a worker with finish_task already, report again in full afterwards."
 )
+ASK_FOR_REPORT = (
+    "Your worker has no report from you, or you have made another call since. Nothing is submitted without one. "
+    "Call finish_task now, as your last call. Choose completed only if the whole task is done."
+)
+OR_WAIT = "If you are waiting for a background job, end your turn instead, and report when it has ended."
 HEADING_START = "ClaudeBench: instruction from"
 _IMITATION = re.compile(r"\W{0,9}".join(re.findall(r"\w+", HEADING_START)), re.IGNORECASE)
 NO_TASKS = "There are none. Add work with add_tasks."

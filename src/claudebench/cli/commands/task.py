@@ -599,7 +599,11 @@ add_commands(
         arguments=("outcome", "summary"),
         joins_words=True,
         descriptions={
-            "outcome": "completed, failed or given_back; a worker's program can also use question or split",
+            "outcome": "completed, failed or given_back; a worker's program can also use partial, no_change, question "
+            "or split",
+            "commitMessage": "For a worker's program: the message for the whole change",
+            "note": "For a worker's program: what the reviewer should know",
+            "reply": "For a worker's program: the answer to the comments on its pull request",
             "parts": 'A part of a split, such as {"text": "Test it", "after": ["#1"]}; repeat the option',
         },
         show=print_finished,

@@ -11,25 +11,26 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import BlockingCaller, CommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult, ChangeEndRunResult,
-    ChangeFinishResult, ChangeMergeResult, ChangePage, ChangeRecordResult, ChangeRevision, ChangedMember, CircuitInfo,
-    CircuitPage, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult,
-    ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult,
-    EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace,
-    GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed,
-    ImportedList, InstanceHealth, Instances, InstructionProgress, IssuePage, LeaderResult, LeaseAnswer, LeaseList,
-    LimitPage, LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult,
-    PermissionAnswer, Problems, PullRequestAssignment, PullRequestDelivery, PullRequestPage, QuestionList,
-    RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit,
-    ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport,
-    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext,
-    SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten,
-    SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult,
-    TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput,
-    TaskOverview, TaskPage, TaskReportResult, TaskRetryPolicy, TaskToken, Todo, TodoChange, TodoLists, TraceList,
-    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
-    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
-    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    AuditVerifyResult, Batch, BatchList, BegunRun, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult,
+    ChangeEndRunResult, ChangeFinishResult, ChangeMergeResult, ChangePage, ChangeRecordResult, ChangeRevision,
+    ChangedMember, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision,
+    ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls,
+    Document, EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask,
+    ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult,
+    HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, InstructionProgress, IssuePage, LeaderResult,
+    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity,
+    PatternShares, PauseResult, PermissionAnswer, Problems, PullRequestAssignment, PullRequestDelivery,
+    PullRequestPage, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult,
+    ReleasedLeases, ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange,
+    RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage,
+    ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
+    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task,
+    TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation,
+    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskRetryPolicy,
+    TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus,
+    UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
+    WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult,
+    WorkspaceNames, WorkspaceState,
 )
 from claudebench.client.records.change import (
     ChangeOutcome, ChangeRecord, CodeChange, ExecutorLease, LineComment, ScreeningFinding, SeriesRecord,
@@ -47,6 +48,17 @@ if TYPE_CHECKING:
 
 class AgentCommands(CommandGroup):
     """The commands `agent.*`. Right `answer`: halt. Right `person`: resume."""
+
+    def begin_run(
+        self, task_id: str, epoch: int, *, needs_report: bool | None = None, ends_at_report: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> BegunRun:
+        """Begin a run of a program for a task, and forget what the last one has reported. The worker calls this first.
+        """
+        return self._run(
+            "agent.begin_run", BegunRun, options, taskId=task_id, epoch=epoch, needsReport=needs_report,
+            endsAtReport=ends_at_report,
+        )
 
     def get_report(self, task_id: str, within_ms: int, **options: Unpack[CallOptions]) -> RunReport:
         """Return what happened while a worker ran a program for a task. The worker calls this after each run."""
@@ -69,13 +81,15 @@ class AgentCommands(CommandGroup):
         return self._run("agent.resume", HaltResult, options, workspace=workspace, member=member)
 
     def set_report(
-        self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, id: str, *,
-        parts: Sequence[NewTask] | None = None, epoch: int | None = None, **options: Unpack[CallOptions],
+        self, outcome: Literal["completed", "failed", "given_back", "no_change", "partial", "question", "split"],
+        id: str, *, summary: str | None = None, commit_message: str | None = None, note: str | None = None,
+        reply: str | None = None, parts: Sequence[NewTask] | None = None, epoch: int | None = None,
+        **options: Unpack[CallOptions],
     ) -> FinishedTask:
         """Report to a worker how the task of its program ends. For its agents, `session.finish_task` does this."""
         return self._run(
-            "agent.set_report", FinishedTask, options, outcome=outcome, summary=summary, id=id, parts=parts,
-            epoch=epoch,
+            "agent.set_report", FinishedTask, options, outcome=outcome, id=id, summary=summary,
+            commitMessage=commit_message, note=note, reply=reply, parts=parts, epoch=epoch,
         )
 
     def track_instructions(
@@ -1017,12 +1031,14 @@ class SessionCommands(CommandGroup):
         return self._run("session.comment_task", CommentedTask, options, text=text, id=id, to=to, handOver=hand_over)
 
     def finish_task(
-        self, outcome: Literal["completed", "failed", "given_back", "question", "split"], summary: str, *,
-        id: str | None = None, parts: Sequence[NewTask] | None = None, **options: Unpack[CallOptions],
+        self, outcome: Literal["completed", "failed", "given_back", "no_change", "partial", "question", "split"], *,
+        summary: str | None = None, id: str | None = None, commit_message: str | None = None, note: str | None = None,
+        reply: str | None = None, parts: Sequence[NewTask] | None = None, **options: Unpack[CallOptions],
     ) -> FinishedTask:
         """Mark your task completed, report that it failed, or give it back to the other agents."""
         return self._run(
-            "session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id, parts=parts,
+            "session.finish_task", FinishedTask, options, outcome=outcome, summary=summary, id=id,
+            commitMessage=commit_message, note=note, reply=reply, parts=parts,
         )
 
     def get(self, id: str, **options: Unpack[CallOptions]) -> SessionDetails:

@@ -270,6 +270,12 @@ class BatchList(ApiType, kw_only=True):
     batches: list[Batch]
 
 
+class BegunRun(ApiType, kw_only=True):
+    """The task whose run has begun."""
+
+    id: str
+
+
 class BudgetCheck(ApiType, kw_only=True):
     """The budget that stops an agent, and the warnings that the agent has not read yet.
 
@@ -734,7 +740,7 @@ class FinishedTask(ApiType, kw_only=True):
     """The task that you finished. With `is_reported`, your worker ends it."""
 
     id: str
-    outcome: KnownValues["completed", "failed", "given_back", "question", "split"]
+    outcome: KnownValues["completed", "failed", "given_back", "no_change", "partial", "question", "split"]
     hint: str
     """The next step"""
     is_reported: bool = False
@@ -1451,11 +1457,12 @@ class RecordStep(ApiType, kw_only=True):
 
 
 class RecordedToolUse(ApiType, kw_only=True):
-    """The tool call was recorded."""
+    """The tool call was recorded. With `stop`, the agent must end its turn, and shows its user the text."""
 
     processed: bool
     context: str = ""
     """Messages of others for the model, each of which is returned once"""
+    stop: str = ""
 
 
 class RegisterResult(ApiType, kw_only=True):
@@ -1575,9 +1582,16 @@ class RunReport(ApiType, kw_only=True):
     """Whether a halt denied the last tool call of its agent"""
     guarded: bool
     """Whether a hook of its agent has reached the server"""
-    outcome: KnownValues["completed", "failed", "given_back", "question", "split"] | None = None
+    outcome: KnownValues["completed", "failed", "given_back", "no_change", "partial", "question", "split"] | None = None
     summary: str | None = None
+    commit_message: str | None = None
+    note: str | None = None
+    reply: str | None = None
     parts: list[NewTask] | None = None
+    was_asked: bool | None = None
+    """Whether a hook has asked its agent to report"""
+    refused_calls: list[str] | None = None
+    """The calls that were denied, oldest first"""
     waited_for: str | None = None
     """A call that did not run for lack of an approval"""
     instance_id: str | None = None

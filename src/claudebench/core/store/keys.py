@@ -110,7 +110,7 @@ KEYS: dict[str, Key] = {
             "`instructions`: how far its agent has read the user's instructions (MessagePack). "
             "`agent`: the epoch and session of the agent that a worker started. `progress`, `outputBytes`, "
             "`outputAfter`: its progress and output reports. `halted`: when a halt blocked its agent. `offered`: when "
-            "it was last offered to a session. `run`: what its program reported (MessagePack). `inspected`: the epoch "
+            "it was last offered to a session. `run`: its latest run (MessagePack). `inspected`: the epoch "
             "in which its session was asked to run the check. `plan`: the instance from whose todo it was made.",
         ),
         Key("asking", "asking", "zset", "Tasks that are waiting for a user's answer, by task number."),

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench import __version__
-from claudebench.agents.domains.sessions.worker_tools import shorten_tool
+from claudebench.agents.domains.sessions.worker_tools import shorten_tool, without_worker_fields
 from claudebench.base.identity import TASK_TOOLS
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
@@ -286,7 +286,7 @@ async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[
         await _find_session(access, clues)
     commands = access.dispatcher.registry.tools.values()
     if not _own_task(access, headers):
-        return {"tools": [describe_tool(command) for command in commands]}
+        return {"tools": [without_worker_fields(command.name, describe_tool(command)) for command in commands]}
     is_confined = bool(access.identity.task)
     tools = [
         shorten_tool(command.name, describe_tool(command), is_confined=is_confined)

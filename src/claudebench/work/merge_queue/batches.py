@@ -28,7 +28,7 @@ from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, Serie
 from claudebench.work.merge_queue.replay import ReplayStep
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
-from claudebench.work.model import TaskStage, list_names
+from claudebench.work.model import ReviewRemarks, TaskStage, list_names
 from claudebench.work.worktrees.check import CheckAborted
 
 if TYPE_CHECKING:
@@ -94,6 +94,7 @@ class RevisionSubmission:
     message: str
     follow_up_message: str = ""
     author: ChangeAuthor = ChangeAuthor()  # noqa: RUF009 - it is immutable
+    remarks: ReviewRemarks = ReviewRemarks()  # noqa: RUF009 - it is immutable
     hooks: tuple[str, ...] = ()
     shown_conflicts: Collection[str] = ()
     is_repair: bool = False
@@ -436,7 +437,11 @@ class BatchLander:
         for entry in self._batch:
             submission = entry.submission
             claim = ChangeRevision(id=submission.change_id, revision=submission.revision, epoch=submission.epoch)
-            revisions.append(NewRevision(claim, submission.author, submission.hooks, submission.follow_up_message))
+            revisions.append(
+                NewRevision(
+                    claim, submission.author, submission.hooks, submission.follow_up_message, submission.remarks
+                )
+            )
         await self._series.publish(view, checked, revisions)
         for entry in self._batch:
             entry.has_landed = True

@@ -21,7 +21,7 @@ from claudebench.work.merge_queue.refs import LandingRefs
 from claudebench.work.merge_queue.replay import top_of
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader, WorkBase
-from claudebench.work.model import LANDED
+from claudebench.work.model import LANDED, ReviewRemarks
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
@@ -226,7 +226,7 @@ class LandingSeries(Series):
     async def _describe_again(self, change: SeriesChange) -> ChangeOutcome:
         """Return a landing with the diff that git shows now, and the stored check and author."""
         stored = await self.records.read_details(change.id) or CodeChange()
-        return await self._repository.describe_landing(change, stored.check, stored.author)
+        return await self._repository.describe_landing(change, stored.check, stored.author, ReviewRemarks.of(stored))
 
     async def _remove(self, removals: Sequence[ChangeRemoval], findings: Sequence[ChangeOutcome] = ()) -> None:
         """Save changes on their branches, and then record that they leave the series, together with `findings`."""

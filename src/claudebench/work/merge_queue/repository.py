@@ -19,7 +19,7 @@ from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import name_ref, name_state_dir, name_target
 from claudebench.work.merge_queue.replay import Replayer
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
-from claudebench.work.model import DIFF_BYTES_MAX, RoundState
+from claudebench.work.model import DIFF_BYTES_MAX, ReviewRemarks, RoundState
 from claudebench.work.progress import Emit, ignore_progress
 
 if TYPE_CHECKING:
@@ -86,12 +86,15 @@ class Repository:
         details.patch_digest = hashlib.sha256(" ".join(patches.values()).encode()).hexdigest()
         return details
 
-    async def describe_landing(self, change: SeriesChange, check: CheckResult, author: ChangeAuthor) -> ChangeOutcome:
+    async def describe_landing(
+        self, change: SeriesChange, check: CheckResult, author: ChangeAuthor, remarks: ReviewRemarks
+    ) -> ChangeOutcome:
         """Return the outcome that records a change as landed, with its diff from git."""
         outcome = change.outcome(ChangeState.LANDED)
         outcome.details = await self.describe_for_record(change)
         outcome.details.check = check
         outcome.details.set_author(author)
+        remarks.add_to(outcome.details)
         return outcome
 
 

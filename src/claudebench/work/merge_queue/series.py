@@ -21,6 +21,7 @@ from claudebench.work.merge_queue.plan import RebuildPlanner
 from claudebench.work.merge_queue.records import ChangeRecords
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.screening.series import SeriesScreening
+from claudebench.work.model import ReviewRemarks
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -45,6 +46,7 @@ class NewRevision(NamedTuple):
     author: ChangeAuthor
     hooks: tuple[str, ...] = ()
     follow_up_message: str = ""
+    remarks: ReviewRemarks = ReviewRemarks()
 
 
 class RevisionsRefused(Exception):
@@ -162,4 +164,4 @@ class Series(ABC):
 
     async def _describe_new(self, change: SeriesChange, check: CheckResult, revision: NewRevision) -> ChangeOutcome:
         check = replace(check, hooks=list(revision.hooks))
-        return await self._repository.describe_landing(change, check, revision.author)
+        return await self._repository.describe_landing(change, check, revision.author, revision.remarks)

@@ -28,6 +28,7 @@ class Preset(ABC):
     usual_options: str
     """The options that let the agent edit files, run commands and print JSON, separated by spaces."""
     resume_option: str  # the option that takes the id of a conversation to resume, such as `--resume`
+    ends_at_report = False  # whether it obeys a hook that stops it after a tool call; `read` then sets `has_stopped`
     switches = "(?!)"  # matches nothing
     """A regular expression for the options, and the variables as `NAME=value`, that switch the hooks off."""
 

@@ -56,6 +56,7 @@ class AgentProgram(Program):
         self._is_custom = is_custom
         self.has_hooks = not is_custom  # a custom command need not begin a session
         self.reads_prompt = not is_custom
+        self.ends_at_report = self._preset.ends_at_report and not is_custom  # a custom command keeps its last message
         self.model = ""
         self.choice = None if is_custom else AgentChoice(KNOWN_AGENTS[agent].program)
 

@@ -30,6 +30,7 @@ class Assignment(NamedTuple):
         prompt: the task as a text for a coding agent. It is untrusted, because it contains the task's text.
         conversation: the conversation of an earlier run to resume, or ''.
         on_conversation: receives the id of this run's conversation as soon as the program prints it.
+        needs_report: whether an agent is asked for its report if it stops without one.
         sandbox: the sandbox in which the program runs, if any.
         task_json: what a command of the user reads on stdin, by default `task`. It has the task as the server sent it.
             In a worktree, it also has `dependencies`, and `feedback` after the first round.
@@ -42,6 +43,7 @@ class Assignment(NamedTuple):
     on_conversation: Callable[[str], None] | None = None
     sandbox: Sandbox | None = None
     task_json: Mapping[str, Any] | None = None
+    needs_report: bool = True
 
 
 class Launch(NamedTuple):
@@ -66,6 +68,7 @@ class Ending:
         limit_resets_at: set if it reached a usage limit: the Unix time of the reset, or 0 if that is unknown.
         model_error: the agent's message if the chosen model does not exist, or the account cannot use it.
         is_over_budget: a budget has stopped it.
+        has_stopped: the agent has ended its last turn after its report. Only background jobs keep it running.
         report: what the server knows about the run, such as the outcome that the agent has reported.
     """
 
@@ -79,6 +82,7 @@ class Ending:
     limit_resets_at: float | None = None
     model_error: str = ""
     is_over_budget: bool = False
+    has_stopped: bool = False
     report: RunReport = field(default_factory=lambda: RunReport(halted=False, guarded=False))
 
 
@@ -106,6 +110,8 @@ class Program:
     """Whether it passes `Assignment.prompt` to a model."""
     has_hooks = False
     """Whether the server must receive hooks from each of its runs."""
+    ends_at_report = False
+    """Whether a hook stops it as soon as it has reported, which saves a model request."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self.command = command

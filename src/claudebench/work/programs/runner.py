@@ -11,9 +11,10 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from claudebench.agents.protocol.arguments import find_program
+from claudebench.agents.protocol.instructions import ASK_FOR_REPORT
 from claudebench.base import trace_context
 from claudebench.base.machine.membership import find_membership
 from claudebench.base.retry import doubled_s
@@ -33,8 +34,15 @@ from claudebench.client.worker.job import (
 )
 from claudebench.client.worker.outcome import log
 from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
-from claudebench.work.model import SHORT_BYTES_MAX, TaskResult, WorkerMetadata, fit, read_metadata
-from claudebench.work.programs.last_message import as_question, needs_user
+from claudebench.work.model import (
+    SHORT_BYTES_MAX,
+    TaskResult,
+    WorkerMetadata,
+    fit,
+    join_paragraphs,
+    keep_last_words,
+    read_metadata,
+)
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
@@ -58,6 +66,7 @@ RETRY_S = 1.0
 RELEASED_FIRST_S = 10.0  # the delay of a released task, which doubles with each release
 RELEASED_MAX_S = 3600.0
 GIVEN_BACK_MAX = 3  # at this many releases, a task that the agent gives back becomes a question for the user
+REPORT_RESULT = "End by calling finish_task. Put your result into its summary, also if the task is completed."
 PARTS_COMPLETED = "Its parts are completed."
 
 
@@ -155,7 +164,7 @@ class ProgramRunner:
         return ForwardedCommands(self.call)
 
     async def run(self, job: Job) -> TaskResult:
-        """Do a task in the working directory. Exit code 0 completes it, with the end of the output as its result.
+        """Do a task in the working directory. Its result has the reported summary and the end of the output.
 
         Raises:
             Exception: as `run_once` and `require_success`, or `SplitTask`.
@@ -163,14 +172,14 @@ class ProgramRunner:
         # A task that was split into subtasks is claimed again only after all of them are completed.
         if job.task.is_split:
             return TaskResult(summary=PARTS_COMPLETED)
-        prompt = f"Do the task {job.id}: {job.text}\n\n{job.task.description or ''}".strip()
+        prompt = join_paragraphs(f"Do the task {job.id}: {job.text}", job.task.description, REPORT_RESULT)
         assignment = Assignment(job.task, Path.cwd(), prompt, task_json=job.task_json)
         while True:
             with self.pool.use(chosen=job.task.agent or "") as program:
                 if program.choice:
                     await self.save_agent(job, program)
                 try:
-                    ending = await self.run_once(job, program, assignment, os.environ)
+                    ending = await self.run_until_reported(job, program, assignment, os.environ)
                 except Unguarded as error:
                     self.pool.pause(program, str(error))
                     continue
@@ -180,8 +189,9 @@ class ProgramRunner:
         await self.require_success(job, program, ending)
         if parts := ending.report.parts:
             raise SplitTask(parts)
-        summary = ending.report.summary or fit(job.mask(ending.answer), SHORT_BYTES_MAX)
-        return TaskResult(output=ending.output, summary=summary or None)
+        report = ending.report
+        summary = join_paragraphs(report.summary, report.note) or report.commit_message
+        return TaskResult(output=ending.output, summary=summary)
 
     async def save_agent(self, job: Job, program: Program) -> None:
         """Record in the task's metadata which agent and model run it."""
@@ -192,6 +202,30 @@ class ProgramRunner:
         """Set keys of the task's metadata, on the server and in `job`. Other keys keep their values."""
         await self.server.task.update(job.id, epoch=job.epoch, metadata=metadata)
         job.task.metadata.update(metadata)  # `job.task_json` has the same object
+
+    async def run_until_reported(
+        self,
+        job: Job,
+        program: Program,
+        assignment: Assignment,
+        environment: Mapping[str, str],
+        kept_open: Sequence[int] = (),
+    ) -> Ending:
+        """Run a program as `run_once` does. If an agent ends without a report, and no hook has asked, ask it once.
+
+        OpenCode 1 has no hook at the end of a turn, and other agents skip it while the server is away.
+        """
+        ending = await self.run_once(job, program, assignment, environment, kept_open)
+        report = ending.report
+        can_resume = program.reads_prompt and ending.conversation and report.guarded
+        if report.outcome or report.was_asked or ending.code or ending.is_over_budget or not can_resume:
+            return ending
+        reminder = assignment._replace(prompt=ASK_FOR_REPORT, conversation=ending.conversation)
+        reminded = await self.run_once(job, program, reminder, environment, kept_open)
+        reminded.answer = reminded.answer or ending.answer
+        reminded.report.refused_calls = [*(report.refused_calls or ()), *(reminded.report.refused_calls or ())]
+        reminded.report.waited_for = reminded.report.waited_for or report.waited_for
+        return reminded
 
     async def run_once(
         self,
@@ -213,6 +247,9 @@ class ProgramRunner:
         if self.budgets:
             await self.budgets.require(job)
         command, stdin, variables = program.launch(assignment)
+        needs_report = assignment.needs_report and bool(program.agent)
+        ends_at_report = needs_report and program.ends_at_report
+        await self.server.agent.begin_run(job.id, job.epoch, needs_report=needs_report, ends_at_report=ends_at_report)
         ending = Ending()
         began_s = monotonic()
         if not find_program(command[0]):
@@ -220,10 +257,12 @@ class ProgramRunner:
         limit = asyncio.timeout(self.timeout_s)
 
         def read(line: str) -> list[OutputText]:
-            """Translate a line of output, and stop the program if the line shows a usage limit."""
+            """Translate a line of output, and stop the program if the line shows a usage limit or its end."""
             pieces = _read_line(program, assignment, line, ending)
-            if ending.limit_resets_at is not None and is_running and not limit.expired():
-                limit.reschedule(0)  # some agents would wait for the reset, and keep the task
+            # Some agents would keep the task while they wait for the reset, or for their background jobs.
+            is_over = ending.limit_resets_at is not None or ending.has_stopped
+            if is_over and is_running and not limit.expired():
+                limit.reschedule(0)
             return pieces
 
         output = ProgramOutput(job, self.emit, read)
@@ -245,7 +284,7 @@ class ProgramRunner:
                         mount_options=mount_options,
                     )
         except TimeoutError:  # a usage limit or a budget also stops the program by expiring `limit`
-            if ending.limit_resets_at is None and not ending.is_over_budget:
+            if ending.limit_resets_at is None and not ending.is_over_budget and not ending.has_stopped:
                 raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
         except OSError as error:
             if error.errno == errno.E2BIG:
@@ -288,44 +327,48 @@ class ProgramRunner:
         return env
 
     async def require_success(self, job: Job, program: Program, ending: Ending) -> None:
-        """Raise unless the program has done or split the task. A reported outcome overrides the exit code.
+        """Raise unless the program has done or split the task, or has found that nothing needs to change.
+
+        An agent states that in its report. A command of the user states it by exit code 0, and can report too.
 
         Raises:
             FailTask: it has failed.
-            AskUser: it has a question, was left without an approval, or has used up the budget of its task.
+            AskUser: it has a question, has done only a part, has not reported, or has used up its task's budget.
             ReleaseTask: it gave the task back, or exited with 75.
         """
-        outcome = ending.report.outcome
-        summary = ending.report.summary or ""
-        if outcome == "failed":
-            raise FailTask(summary)
-        if outcome == "question":
-            raise AskUser(summary)
-        if outcome == "given_back":
-            # A task that keeps being given back goes to the user, so that it does not circulate for ever.
-            if (job.task.releases or 0) + 1 >= GIVEN_BACK_MAX:
-                raise AskUser(f"The agent gives this task back. What should it do? {summary}")
-            author = ending.report.instance_id or "worker"
-            await self.server.task.comment(job.id, job.mask(summary), instance_id=author, relayed=True)
-            raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
-        if not outcome:
-            await self._require_clean_end(job, program, ending)
+        report = ending.report
+        summary = report.summary or ""
+        match report.outcome:
+            case "failed":
+                raise FailTask(summary)
+            case "question":
+                raise AskUser(summary)
+            case "partial":
+                raise AskUser(summary, "partial")
+            case "given_back":
+                await self._give_back(job, summary, author=report.instance_id or "worker")
+            case None:
+                await self._require_budget(job, ending)
+                _require_exit_code(job, program, ending)
+                _require_report_or_approval(job, program, ending)
+            case _:
+                # The user's command can do more after its agent's report, and fail there.
+                if not program.choice and not ending.is_over_budget:
+                    _require_exit_code(job, program, ending)
 
-    async def _require_clean_end(self, job: Job, program: Program, ending: Ending) -> None:
-        """Infer the outcome of a run without a report from how the program ended."""
+    async def _give_back(self, job: Job, reason: str, author: str) -> NoReturn:
+        # A task that keeps being given back goes to the user, so that it does not circulate for ever.
+        if (job.task.releases or 0) + 1 >= GIVEN_BACK_MAX:
+            raise AskUser(f"The agent gives this task back. What should it do? {fit(reason, SHORT_BYTES_MAX)}")
+        comment = fit(job.mask(reason), SHORT_BYTES_MAX)
+        await self.server.task.comment(job.id, comment, instance_id=author, relayed=True)
+        raise TaskInterrupted(f"given back: {comment}", _release_delay_s(job))
+
+    async def _require_budget(self, job: Job, ending: Ending) -> None:
+        """Raise AskUser or Paused if a budget has stopped the program."""
         if self.budgets and ending.is_over_budget:
-            # This raises AskUser or Paused if a budget is still used up.
             await self.budgets.require(job)
             raise Paused("the budget was raised while the agent stopped")
-        if call := ending.report.waited_for:
-            question = f"Nobody approved this call: {call}. Answer when you can approve it, or name another way."
-            raise AskUser(question, is_private=True)
-        if ending.code == TRY_LATER:
-            raise ReleaseTask(_release_delay_s(job))
-        if ending.code:
-            raise _describe_failure(job, program, ending)
-        if needs_user(ending.answer):
-            raise AskUser(as_question(job.mask(ending.answer)))
 
     async def call(self, method: str, /, **params: Any) -> Any:
         """Call a command about a task, as `call_until_answered` does.
@@ -369,6 +412,25 @@ async def _surroundings(
         access += program_access
         async with sandbox.mounted(access.mounts) as mount_options:
             yield access.variables, mount_options
+
+
+def _require_exit_code(job: Job, program: Program, ending: Ending) -> None:
+    if ending.code == TRY_LATER:
+        raise ReleaseTask(_release_delay_s(job))
+    if ending.code:
+        raise _describe_failure(job, program, ending)
+
+
+def _require_report_or_approval(job: Job, program: Program, ending: Ending) -> None:
+    """Raise AskUser if exit code 0 does not show that a program without a report has done its task."""
+    if call := ending.report.waited_for:
+        question = f"Nobody approved this call: {call}. Answer when you can approve it, or name another way."
+        raise AskUser(question, is_private=True)
+    # A custom command of an agent, such as `codex apply`, need not begin a conversation.
+    if program.reads_prompt or (program.agent and ending.report.guarded):
+        last_words = keep_last_words(job.mask(ending.answer or ending.output), SHORT_BYTES_MAX).strip()
+        question = f"{program.name} has ended without reporting whether the task is done."
+        raise AskUser(f"{question} Its last words:\n{last_words}" if last_words else question, "no report")
 
 
 def _describe_failure(job: Job, program: Program, ending: Ending) -> FailTask:

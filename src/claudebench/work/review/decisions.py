@@ -26,7 +26,7 @@ from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import WORK_COMMAND, is_taken_over
+from claudebench.work.model import WORK_COMMAND, ReviewRemarks, is_taken_over
 from claudebench.work.review.items import read_item
 from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
 from claudebench.work.review.status import UNFINISHED
@@ -359,7 +359,9 @@ async def _correct_stored_diff(series: ReviewedSeries, change: NamedChange) -> C
         return None
     if record.digest == await digest_from_git(series.repository, in_git):
         return None
-    outcome = await series.repository.describe_landing(in_git, record.details.check, record.details.author)
+    outcome = await series.repository.describe_landing(
+        in_git, record.details.check, record.details.author, ReviewRemarks.of(record.details)
+    )
     return series.repository.screener.mask(outcome)
 
 

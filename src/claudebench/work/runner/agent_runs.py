@@ -13,21 +13,24 @@ import msgspec
 from claudebench.agents.protocol.instructions import last_number
 from claudebench.base.agent_choice import is_same_agent, split_agent
 from claudebench.base.identity import OWNER, member_of
-from claudebench.client.records.change import ChangeAuthor, ChangeState
+from claudebench.client.records.change import ChangeState
 from claudebench.client.records.pull_request import is_pull_series
 from claudebench.client.typed_calls import prepare
 from claudebench.client.worker.job import AskUser, FailTask, Paused
-from claudebench.work.commit_message import (
-    find_message,
-    has_full_message,
-    has_message_heading,
-    split_reply,
-    without_chat,
-    without_task_trailer,
-)
+from claudebench.work.commit_message import read_printed_message, without_task_trailer
 from claudebench.work.git.command import OWN_IDENTITY
 from claudebench.work.git.commit_log import read_log
-from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit, read_result
+from claudebench.work.model import (
+    LANDED,
+    SHORT_BYTES_MAX,
+    SUMMARY_BYTES_MAX,
+    RoundPhase,
+    TaskStage,
+    fit,
+    join_paragraphs,
+    keep_last_words,
+    read_result,
+)
 from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import TaskInterrupted
@@ -45,7 +48,6 @@ from claudebench.work.runner.screening import describe_unfinished
 
 if TYPE_CHECKING:
     from claudebench.client.generated.types import Task
-    from claudebench.client.worker.job import Job
     from claudebench.work.model import RoundState
     from claudebench.work.programs.program import Ending, Program
     from claudebench.work.runner.attempt import CodingAttempt
@@ -53,6 +55,7 @@ if TYPE_CHECKING:
 
 PREREQUISITES_MAX = 100
 CODE_BYTES = 4
+NOT_UNCHANGED = "The agent reports that the task needs no change, but its worktree has changes. Its reason:"
 NO_HOOK = (
     "{} has worked on {}, but none of its hooks has reached this workspace, so the guard may not have checked it. "
     "Run `claudebench doctor`, then `claudebench resume`."
@@ -60,85 +63,70 @@ NO_HOOK = (
 
 
 async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
-    """Let an agent do the task, and put its summary and commit message into the worktree's state.
+    """Let an agent do the task, and put its report into the worktree's state.
 
-    Raise if it fails or has a question.
+    Raise unless it has reported that the work can be submitted.
     """
     start = worktree.head
     program, ending = await _run_available_program(attempt, worktree)
-    summary = _read_summary(attempt.job, ending)
+    report = ending.report
+    await _record_report(attempt, worktree, program, ending, start)
     try:
         await attempt.programs.require_success(attempt.job, program, ending)
+        if report.outcome == "no_change":
+            await _require_no_change(worktree, report.summary or "")
     except (AskUser, FailTask):
         # Store the unfinished change, so that review can show it.
-        details = await describe_unfinished(attempt, await worktree.snapshot(), summary, ChangeAuthor(program.name))
+        details = await describe_unfinished(attempt, worktree.state, await worktree.snapshot())
         await attempt.update_change(ChangeState.WORKING, details=details)
         raise
 
     # Parts become tasks only after the change has landed, possibly on another worker, so the server stores them.
     # A repair keeps the earlier plan. Any other run replaces it.
-    parts = ending.report.parts
     has_outdated_parts = attempt.planned_parts and worktree.state.phase is RoundPhase.WRITE
-    if parts or has_outdated_parts:
-        await attempt.save_parts(parts)
-
-    if is_pull_series(attempt.change.series) and attempt.change.awaits_revision:
-        summary, reply = split_reply(summary)
-        worktree.state.reply = reply or worktree.state.reply  # a repair does not repeat it
-        if reply and not summary:  # the change keeps its message
-            summary = worktree.state.message
-    is_log = not ending.report.summary and not ending.answer
-    message = find_message(summary, await attempt.series.commit_style(), is_log=is_log)
-    chosen_message = message or await _choose_other_message(attempt, worktree, summary, start)
-    # Without the heading, an explanation of why nothing has changed could be mistaken for a new message.
-    is_repairing_message = worktree.state.is_reworded and worktree.state.phase is RoundPhase.REPAIR
-    is_marked = has_message_heading(summary) or is_repairing_message
-    is_reworded = bool(message) and is_marked and attempt.change.awaits_revision
-    worktree.state.set_description(summary, chosen_message, is_reworded=is_reworded)
-    if call := ending.report.waited_for:  # the agent has finished without it, and may not mention that
+    if report.parts or has_outdated_parts:
+        await attempt.save_parts(report.parts)
+    if call := report.waited_for:  # the agent has finished without it, and may not mention that
         attempt.report(ProgressKind.NOT_APPROVED, call)
         attempt.job.note(f"Nobody approved this call, so it did not run: {call}")
 
 
-def _read_summary(job: Job, ending: Ending) -> str:
-    """Return an agent's summary, or else the end of a program's output."""
-    written = _choose_summary(ending.report.summary or "", ending.answer)
-    text = written or ending.output
-    bytes_max = SUMMARY_BYTES_MAX if written else SHORT_BYTES_MAX
-    if fit(text, bytes_max) != text:  # screening would not recognise a secret that the cut has split
-        text = job.mask(text)
-    return fit(text, bytes_max, keep_end=not written)
-
-
-def _choose_summary(reported: str, last_message: str) -> str:
-    """Return the summary of `finish_task`, unless it is only a reason and a commit message has followed it."""
-    _, reply = split_reply(reported)
-    if reply or has_full_message(reported):
-        return reported
-    if has_full_message(last_message):
-        return last_message
-    return reported or last_message
-
-
-async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summary: str, start: str) -> str:
-    """Return the commit message after a run whose summary has no subject line; '' selects the default message."""
+async def _record_report(
+    attempt: CodingAttempt, worktree: Worktree, program: Program, ending: Ending, start: str
+) -> None:
+    """Put what a run has stated into the worktree's state. What it has not stated keeps its earlier value."""
     state = worktree.state
-    problem = state.feedback.get("kind")
-    # After a repair, agents often report only the repair. The earlier message still describes the change.
-    if problem in {"conflict", "check failed"}:
-        return state.message
-    if problem == "stopped":
-        has_secret = attempt.job.mask(state.message) != state.message
-        return "" if has_secret else state.message
-    if own_message := await _read_own_message(attempt, worktree, start):
-        return own_message
-    if problem == "hook failed":
-        return state.message
-    is_correction = not problem and state.request == attempt.request
-    if is_correction and state.message:
-        subject = state.message.partition("\n")[0]
-        return f"{subject}\n\n{without_chat(summary)}"
-    return ""
+    report = ending.report
+    # An agent's output is a conversation, also if a script of the user has started it.
+    output = "" if program.agent or report.guarded else attempt.job.mask(ending.output)
+    printed_message = read_printed_message(output) if not ending.code else ""
+    state.message = report.commit_message or printed_message or state.message
+    if not state.message:  # a commit that corrects earlier work describes only the correction
+        state.message = await _read_own_message(attempt, worktree, start)
+    if report.commit_message and attempt.change.awaits_revision:
+        state.is_reworded = True
+
+    if report.outcome == "completed":
+        state.summary = ""
+        note = join_paragraphs(report.summary, report.note)
+    else:
+        log = "" if printed_message else keep_last_words(output, SHORT_BYTES_MAX)
+        state.summary = report.summary or log
+        note = report.note or ""
+    if report.reply and is_pull_series(attempt.change.series) and attempt.change.awaits_revision:
+        state.reply = report.reply
+    else:  # there is no pull request to post it on, so the reviewer reads it here
+        note = join_paragraphs(report.reply, note)
+    if note:
+        state.add_note(note)
+    worktree.save_state()
+
+
+async def _require_no_change(worktree: Worktree, explanation: str) -> None:
+    """Raise AskUser if the worktree has changes, which an agent that reports `no_change` has not declared done."""
+    snapshot = await worktree.snapshot()
+    if snapshot.commit != snapshot.base:
+        raise AskUser(f"{NOT_UNCHANGED}\n{fit(explanation, SHORT_BYTES_MAX)}", "partial")
 
 
 async def _read_own_message(attempt: CodingAttempt, worktree: Worktree, start: str) -> str:
@@ -148,7 +136,7 @@ async def _read_own_message(attempt: CodingAttempt, worktree: Worktree, start: s
     commits = await read_log(attempt.repository.git, revisions, "--ignore-missing", "--max-count=2")
     if len(commits) != 1 or commits[0].is_merge or commits[0].author.items() & OWN_IDENTITY.items():
         return ""
-    return find_message(without_task_trailer(commits[0].message), await attempt.series.commit_style())
+    return fit(without_task_trailer(commits[0].message), SUMMARY_BYTES_MAX)
 
 
 async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
@@ -226,7 +214,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     try:
         with worktree.files.protect_settings(is_for_agent=True):
             async with reporting_changed_files(attempt, worktree):
-                ending = await attempt.programs.run_once(
+                ending = await attempt.programs.run_until_reported(
                     job, program, assignment, worktree.environment, [worktree.lock]
                 )
     except Unguarded as error:
@@ -237,6 +225,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
         attempt.programs.pool.pause(program, str(error))
         return None
 
+    state.add_refused_calls(ending.report.refused_calls or ())
     # `guarded` means that one of the agent's hooks has reached the server during this run.
     ended_normally = ending.code == 0 and not ending.is_over_budget
     if program.has_hooks and ended_normally and not ending.report.guarded:

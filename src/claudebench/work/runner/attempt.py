@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.client.generated.async_commands import AsyncCommands
-    from claudebench.client.records.change import ChangeAuthor, ChangeState, CodeChange, ScreeningFinding
+    from claudebench.client.records.change import ChangeState, CodeChange, ScreeningFinding
     from claudebench.client.worker.job import Job
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.repository import Repository
@@ -101,11 +101,12 @@ class CodingAttempt:
         job = self.job
         return await self.programs.server.agent.track_instructions(job.id, job.epoch, step, number=number, code=code)
 
-    async def describe_work(self, snapshot: Snapshot, summary: str, author: ChangeAuthor) -> CodeChange:
+    async def describe_work(self, snapshot: Snapshot, state: RoundState) -> CodeChange:
         """Return the details with which review shows work that has not landed."""
         details = await self.repository.describe_ranges([snapshot])
-        details.summary = summary
-        details.set_author(author)
+        details.summary = state.message
+        details.set_author(state.author)
+        state.remarks.add_to(details)
         return details
 
     def take_reply(self, state: RoundState) -> None:

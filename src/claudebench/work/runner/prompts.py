@@ -31,21 +31,18 @@ NAMES_MAX = 50
 OUTPUT_LINES_MAX = 1_000
 SLOW_CHECK_S = 60  # if every agent ran a slower check, they would take the machine from the merge queue
 RULES = """\
-Work only in this directory, a Git worktree. You need not commit; never push, merge, rebase or switch branches. \
-Follow the project's rules for contributors (tests, changelog).
+Work only in this directory, a Git worktree. Every file that you leave here is committed, unless Git ignores it. You \
+need not commit; never push, merge, rebase or switch branches. Follow the project's rules for contributors (tests, \
+changelog).
 {check}
-If you are blocked or the user must decide, do not guess: call finish_task."""
-SUMMARY = """\
-Your last message becomes the commit message for the whole change. Write only a subject line, an empty line, a short \
-body and any required trailers: no preamble or Markdown. If the task needs no change, say why instead."""
+If you are blocked or the user must decide, do not guess: report a question."""
+REPORT = "End by calling finish_task, with a commit message in plain text. Nobody reads your chat messages."
 IN_PULL_REQUEST = """\
 A pull request is opened for you, with your commit message as its title and description, so say why the change is \
 needed. If the project has a pull request template, do what it asks of a change, but do not copy it."""
-SUMMARY_WITH_REPLY = """\
-Your last message has two parts. First write the commit message for the whole change: a subject line, an empty line, a \
-short body in plain text, and any trailers. Leave it out if you have changed nothing. Then begin a new line with \
-`Reply:`, and answer the maintainers briefly: their questions, and why you did not do something that they asked for. \
-That part is posted on the pull request. Leave it out if the change says it all."""
+REPLY = """\
+Its `reply` is posted on the pull request. Answer the maintainers briefly there: their questions, and why you did not \
+do something that they asked for. Leave it out if the change says it all."""
 WITH_CHECK = "`{}` must pass. Run it yourself in the top directory. Do not delete or skip tests to make it pass."
 WITH_SLOW_CHECK = """\
 `{}` must pass. It is slow, so run only the tests that your change affects. Do not delete or skip tests to make it \
@@ -137,7 +134,7 @@ def write_prompt(
         sections += [frame_instruction(text, code) for text in instructions]
         sections.append(FOLLOW)
     has_remarks = change.awaits_revision and any(comment.cause == "remarks" for comment in unread)
-    sections.append(SUMMARY_WITH_REPLY if has_remarks else SUMMARY)
+    sections.append(f"{REPORT} {REPLY}" if has_remarks else REPORT)
     if not is_resumed:
         sections.append(_describe_style(style))
     return "\n\n".join(filter(None, sections))
@@ -193,8 +190,7 @@ def _describe_decision(change: ChangeRecord) -> str:
         return (
             "The user has reviewed the change for this task, and wants it revised as their latest comments say. "
             f"It is already in this directory, together with newer work, so edit it in place. To see it: {show}\n"
-            "To change only its commit message, edit no file, and begin your last message with the line "
-            "`Commit message:`."
+            "It keeps its commit message unless you report a new one."
         )
     return ""
 
@@ -242,8 +238,8 @@ def describe_hook_failure(hook: CheckResult, refused_message: str) -> Feedback:
     if refused_message:
         text += (
             f"this commit message:\n\n{textwrap.indent(refused_message, '    ')}\n\n"
-            "Change no file. Only reply with a new commit message, without the `Task` trailer, which is added "
-            "for you. The end of the hook's output:"
+            "Change no file. Only report completed with a new commit message, without the `Task` trailer, which is "
+            "added for you. The end of the hook's output:"
         )
     else:
         text += (

@@ -21,7 +21,6 @@ from claudebench.work.commit_message import (
     add_closing_line,
     default_message,
     mark_follow_up,
-    read_summary,
     without_task_trailer,
     write_message,
 )
@@ -31,7 +30,15 @@ from claudebench.work.forge.markdown import keep_issues_open, without_local_path
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
+from claudebench.work.model import (
+    QUESTION_BYTES_MAX,
+    REASON_BYTES_MAX,
+    Revision,
+    RoundPhase,
+    TaskStage,
+    fit,
+    list_names,
+)
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
 from claudebench.work.progress import LABELS, ProgressKind
@@ -149,9 +156,7 @@ class TaskRounds:
         is_resubmitted = state.revision > change.landed_revision
         if self._evicted and not is_resubmitted and not change.awaits_revision:
             # It may well apply and pass again, so no agent runs before it has been tried.
-            message = self._evicted[-1].message
-            summary = read_summary(message, change.title)
-            state.set_description(summary, without_task_trailer(message), is_reworded=state.is_reworded)
+            state.message = without_task_trailer(self._evicted[-1].message)
             state.finish_work(state.request or self._attempt.request, change.rejections)
             self._enter(RoundPhase.SUBMIT)
         if is_allowed(state, change):
@@ -333,7 +338,7 @@ class TaskRounds:
         change = self._attempt.change
         number = await self._choose_number(snapshot)
         title = self._job.mask(self._job.text)  # the agent could not take a secret out of the task's text
-        draft = self._state.message or default_message(title, self._state.summary)
+        draft = self._state.message or default_message(title)
         task = self._job.task
         may_have_issue = task.parent_id or ISSUE_LABEL in (task.labels or ())
         server = self._attempt.programs.server
@@ -365,6 +370,7 @@ class TaskRounds:
             message=revision.message,
             follow_up_message=revision.follow_up_message,
             author=self._state.author,
+            remarks=self._state.remarks,
             hooks=self._hook_titles,
             shown_conflicts=self._state.shown_conflicts,
             is_repair=bool(self._contested),
@@ -405,10 +411,12 @@ class TaskRounds:
             case "withdrawn":
                 raise TaskInterrupted("the task was cancelled or has another worker")
             case "unchanged":
-                explanation = self._state.reply or self._state.summary
+                explanation = fit(
+                    self._state.reply or self._state.remarks.note or self._state.message, QUESTION_BYTES_MAX
+                )
                 self._state.reply = ""
                 self._enter(RoundPhase.WRITE)
-                raise AskUser(explanation or "The agent changed nothing, and wrote nothing.", "no change")
+                raise AskUser(explanation or "The agent changed nothing, and gave no reason.", "no change")
             case "conflict":  # the markers are written in the repair turn, against the tip of that time
                 await self._record_return(ChangeState.CONFLICT, list_names(verdict.conflicts), verdict, snapshot)
                 self._attempt.report(ProgressKind.CONFLICT, f"in {list_names(verdict.conflicts)}")
@@ -435,7 +443,7 @@ class TaskRounds:
         self, state: ChangeState, reason: str, verdict: LandingVerdict, snapshot: Snapshot
     ) -> None:
         """Store a revision that has come back, so that review can show it."""
-        details = await self._attempt.describe_work(snapshot, self._state.summary, self._state.author)
+        details = await self._attempt.describe_work(snapshot, self._state)
         details.check = verdict.check
         kind = ProgressKind.CONFLICT if state is ChangeState.CONFLICT else ProgressKind.CHECK_FAILED
         self._job.note(f"{LABELS[kind]}: {fit(self._job.mask(reason), REASON_BYTES_MAX)}", is_setback=True)

@@ -121,7 +121,7 @@ class MergeQueueRunner:
         if not change.is_done:
             return TaskResult(summary=PARTS_COMPLETED)
         return TaskResult(
-            summary=details.summary,
+            summary=details.summary or details.note,
             commit=change.commits[-1] if change.commits else change.merged_into,
             branch=branch_of(change.series) if is_pull_series(change.series) else LANDED,
             files=[file.path for file in details.files],

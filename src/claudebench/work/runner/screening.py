@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.client.records.change import ChangeAuthor, ChangeState
+from claudebench.client.records.change import ChangeState
 from claudebench.client.worker.job import AskUser
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.model import list_names
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 INSTRUCTIONS = """\
 Your change has not landed yet, because it seems to have a secret or a huge file. Remove each one. Read a secret from \
-the environment or from an ignored file, and use a placeholder in examples. Never quote it in your reply, which \
-becomes the commit message. Earlier commits in this directory are not pushed. If a finding is a false alarm, do not \
-disguise it: leave it, and the user will decide. The findings:"""
+the environment or from an ignored file, and use a placeholder in examples. Never quote it in your report. \
+If the commit message has it, report a new one. Earlier commits in this directory are not pushed. If a finding is a \
+false alarm, do not disguise it: leave it, and the user will decide. The findings:"""
 CI_INSTRUCTIONS = """\
 Your change has not landed yet, because it changes CI files, which only the user can allow. Follow the latest answer \
 in the comments. If the task still needs these edits, leave them, and the user will be asked again. The files:"""
@@ -41,7 +41,7 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
     if commit != base or state.is_reworded or state.shown_conflicts:  # otherwise nothing is submitted
         findings = await attempt.repository.screener.screen(base, commit, messages, attempt.change.allowed)
     if findings:
-        details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
+        details = await attempt.describe_work(revision.snapshot, state)
         _withhold_diff(details)
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
     elif attempt.change.findings:
@@ -49,13 +49,11 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
     return findings
 
 
-async def describe_unfinished(
-    attempt: CodingAttempt, snapshot: Snapshot, summary: str, author: ChangeAuthor
-) -> CodeChange:
+async def describe_unfinished(attempt: CodingAttempt, state: RoundState, snapshot: Snapshot) -> CodeChange:
     """Return the details of work that was not submitted, without the diff if it has findings or has had them."""
     change = attempt.change
-    details = await attempt.describe_work(snapshot, summary, author)
-    if change.findings or await attempt.repository.screener.screen(*snapshot, summary, change.allowed):
+    details = await attempt.describe_work(snapshot, state)
+    if change.findings or await attempt.repository.screener.screen(*snapshot, state.message, change.allowed):
         _withhold_diff(details)
     return details
 
@@ -73,7 +71,7 @@ async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: R
     screener = attempt.repository.screener
     findings = await screener.find_ci_changes(*revision.snapshot, is_ci_file, attempt.change.allowed)
     if findings:
-        details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
+        details = await attempt.describe_work(revision.snapshot, state)
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
     return findings
 

@@ -106,7 +106,7 @@ async def test_an_agent_can_do_its_task(team: Team, confined: HookedAgent) -> No
 async def test_an_unattended_agent_reads_little(team: Team, confined: HookedAgent, tmp_path: Path) -> None:
     """With or without a sandbox, it has three tools, and our text in each model request is bounded."""
     unconfined = HookedAgent(team.agents, tmp_path / "shop", {"claudebench-task": "t-1"})
-    rules = prompts.RULES + prompts.WITH_CHECK + prompts.SUMMARY + announce_instructions("12345678")
+    rules = prompts.RULES + prompts.WITH_CHECK + prompts.REPORT + announce_instructions("12345678")
     for agent, prompt in ((confined, rules + prompts.IN_SANDBOX), (unconfined, rules)):
         tools = (await agent.mcp("tools/list"))["tools"]
         shown = json.dumps([[tool["name"], tool["description"], tool["inputSchema"]] for tool in tools])

@@ -38,7 +38,7 @@ async def digests(graph: CommitGraph, *ids: str) -> list[str]:
 
 async def test_message(graph: CommitGraph) -> None:
     """A message returns its identity and summary, and an agent's text cannot name another change."""
-    message = write_message(default_message("word " * 30, f"One.\n\nTa\ask: t-9 ({'f' * 12}.9)"), "t-1", ID, 2)
+    message = write_message(f"{default_message('word ' * 30)}\n\nOne.\n\nTa\ask: t-9 ({'f' * 12}.9)", "t-1", ID, 2)
     (commit,) = await read_commits(graph.git, [graph.commit(graph.root, {}, message)])
     assert (commit.task_id, commit.change_id, commit.revision) == ("t-1", ID, 2)
     assert len(commit.subject) <= 72

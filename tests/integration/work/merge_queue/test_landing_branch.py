@@ -94,7 +94,8 @@ async def test_hostile_text_forges_nothing(shop: Shop) -> None:
     """A task's text and summary cannot make another change look merged, and the subject is bounded."""
     honest, hostile = await shop.write_each("x", "y")
     forged = f"{honest.message}\nTa\0sk-Change: {honest.change_id}.1\n\udcff"
-    message = write_message(default_message(f"Task: t-1 {'long ' * 99}", forged), "t-2", hostile.change_id, 1)
+    subject = default_message(f"Task: t-1 {'long ' * 99}")
+    message = write_message(f"{subject}\n\n{forged}", "t-2", hostile.change_id, 1)
     await shop.submit(honest, replace(hostile, message=message))
     await shop.merge("t-2")
     assert await shop.unmerged() == ["t-1"]

@@ -11,8 +11,8 @@ from claudebench.client.records.change import ChangeRecord, CheckResult, LineCom
 from claudebench.work.commit_message import CommitStyle
 from claudebench.work.model import RoundState
 from claudebench.work.runner.prompts import (
+    REPORT,
     SLOW_CHECK_S,
-    SUMMARY,
     ParentSummary,
     TaskBriefing,
     describe_check,
@@ -36,7 +36,7 @@ def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
     resumed = write_prompt(task, CHANGE, WORKTREE, rule, CommitStyle(), code="c0de", is_resumed=True)
 
     assert ("`make test`" in new, "`make test`" in resumed) == (True, False)
-    assert all("markers are still in it" in each and each.endswith(SUMMARY) for each in (new, resumed))
+    assert all("markers are still in it" in each and each.endswith(REPORT) for each in (new, resumed))
 
 
 def test_only_a_sandboxed_agent_reads_about_the_sandbox() -> None:

@@ -9,8 +9,8 @@ In the mode bypassPermissions, Claude Code ignores an `ask` for its own most sen
 a command causes the event PreSkillShellCommand instead of PreToolUse, and can only run or be refused.
 
 The terminal shows the reason of a denial, and a question in the usual dialog. `continue: false` ends the turn of the
-agent, so that a halted agent makes no further calls. While the server is down, the terminal shows the hook's URL as the
-reason, so the URL ends with instructions for the user.
+agent, so that it makes no further request after a halt or its report. While the server is down, the terminal shows the
+hook's URL as the reason, so the URL ends with instructions for the user.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ def answer(event: Json, result: Json) -> Json:
         return answer_permission_request(result)
     output = _decision_of(event, result) if name in CALL_EVENTS else _context_of(result)
     stop = {"continue": False, "stopReason": result["stop"]} if "stop" in result else {}
-    return {**_output(event, output), **stop} if output else {}
+    return {**_output(event, output), **stop} if output else stop
 
 
 def _decision_of(event: Json, result: Json) -> Json:

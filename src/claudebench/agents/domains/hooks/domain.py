@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.agents.domains.hooks import hooks
+from claudebench.agents.domains.hooks import hooks, recording
 from claudebench.agents.domains.hooks.chain import ChainLink, HookChain
 from claudebench.agents.domains.hooks.config_change import HookSettingsChecker
-from claudebench.agents.domains.hooks.hooks import HookReports
 from claudebench.agents.domains.hooks.questions import CallQuestions
 from claudebench.agents.domains.hooks.recent_scripts import RecentScripts
+from claudebench.agents.domains.hooks.recording import HookReports
 from claudebench.agents.domains.hooks.worktrees import SessionWorktrees
 from claudebench.agents.guard.engine import Guard
 from claudebench.agents.guard.process import GuardProcess
@@ -73,7 +73,7 @@ def _log_hook_failure(link: ChainLink, error: BaseException) -> None:
 DOMAIN = Domain(
     name="hooks",
     pattern=Pattern.CENTRALIZED,
-    modules=(hooks,),
+    modules=(hooks, recording),
     services=_services,
     background=lambda server: {"guard": server[GuardProcess].run},
 )

@@ -149,10 +149,11 @@ class HookProcessed(msgspec.Struct):
 
 
 class RecordedToolUse(msgspec.Struct, omit_defaults=True):
-    """The tool call was recorded."""
+    """The tool call was recorded. With `stop`, the agent must end its turn, and shows its user the text."""
 
     processed: bool
     context: Annotated[str, MESSAGES] = ""
+    stop: str = ""
 
 
 class UserPromptResult(msgspec.Struct, omit_defaults=True):

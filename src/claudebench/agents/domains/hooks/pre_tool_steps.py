@@ -97,6 +97,13 @@ class PreToolSteps:
     was_asked: bool = False
     is_recorded: bool = False
 
+    @property
+    def concerns_reviewer(self) -> bool:
+        """Whether the call was denied for what it does, or approved by a user, who may have denied it before."""
+        if self.decision.decision == "deny":
+            return self.decision.rule_id != HALTED
+        return self.was_asked and self.decision.allow
+
     async def read_call(self, rules: RuleLoader, worktrees: SessionWorktrees) -> None:
         """Load the rules for the call's directory, and find its checkout and the scripts that it can run."""
         request = self.request

@@ -40,11 +40,9 @@ ASKED_BY_AGENT = Decision("ask", "the permission settings of the agent require a
 DENIED = "do not try it in another way; continue with other work, or ask the user what to do instead."
 LATER = "Continue with other work. You get a message when the user has answered; then repeat exactly this call."
 UNATTENDED_WAIT_MS = 60_000  # the task can wait for a user without a worker
-# After such a call, an agent that ends without a report counts as blocked.
 UNATTENDED = (
     "Nobody is here to approve it, so do not repeat it or try it in another way. If the task needs it, call "
-    "finish_task with question, and name the call. Otherwise continue without it, and when the work is done, call "
-    "finish_task with completed."
+    "finish_task with question, and name the call. Otherwise continue without it."
 )
 ANSWERED_THERE = "it was answered in the dialog of the agent"
 STOPPED = "the call was stopped"

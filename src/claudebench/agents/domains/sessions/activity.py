@@ -218,7 +218,8 @@ def describe_activity(hooks: Sequence[ObservedHook], running: ToolCall | None = 
     entries = [entry for hook in hooks if hook.command == "hook.pre_tool" for entry in _memory_entries(hook)]
     for hook in reversed(hooks):
         has_stopped = hook.command == "hook.stop" and not hook.result.get("offer")
-        if has_stopped or hook.command == "hook.session_start" or hook.params.get("event") in ABORTS:
+        has_reported = hook.command == "hook.post_tool" and "stop" in hook.result
+        if has_stopped or has_reported or hook.command == "hook.session_start" or hook.params.get("event") in ABORTS:
             return Activity("idle", "waiting for the user", entries)
         if hook.command == "hook.user_prompt" or hook.is_denied:
             return _working(None, entries)

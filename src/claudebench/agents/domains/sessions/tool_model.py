@@ -7,17 +7,19 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from claudebench.core.domains.tasks.model import NewTask, Relayed, Status, TaskId
+from claudebench.core.domains.tasks.model import MESSAGE_MAX, NewTask, Relayed, Status, TaskId
 from claudebench.core.rpc.envelope import InstanceId
 
 COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
 STATES = {"pending": "free", "in_progress": "taken"}
-FOR_WORKER = (
-    "You work unattended on the shared task {0}, and take no other task. Ending your turn reports it as done. "
-    "If it is not, or you would ask the user, call finish_task first."
-)
-Outcome = Literal["completed", "failed", "given_back", "question", "split"]
+FOR_WORKER = "You work unattended on the shared task {0}, and take no other task. End by calling finish_task."
+Outcome = Literal["completed", "partial", "no_change", "failed", "given_back", "question", "split"]
+SESSION_OUTCOMES: tuple[Outcome, ...] = ("completed", "failed", "given_back")
+"""The outcomes of an agent that no worker has started."""
+ReportText = Annotated[str, Meta(max_length=MESSAGE_MAX)]
+WORKER_FIELDS = ("commitMessage", "note", "reply", "parts")
+"""The parameters of `finish_task` that only a worker acts on."""
 Recipient = Annotated[str, Meta(min_length=1, max_length=4096, extra={"form": "claude-1, or a path"})]
 Hint = Annotated[str, Meta(description="The next step")]
 
@@ -46,19 +48,20 @@ class FinishTaskRequest(AgentRequest):
         Outcome,
         Meta(
             description="completed: finished and checked. failed: nobody can do it. "
-            "given_back: another agent should continue. question: only the user can decide. split: too large, see parts"
+            "given_back: another agent should continue"
         ),
     ]
     summary: Annotated[
-        str,
+        ReportText | None,
         Meta(
-            min_length=1,
-            max_length=COMMENT_MAX,
-            description="What you did, briefly or as a commit message. If you give the task back: why, what is left, "
-            "and where your changes are. Or the question",
+            description="What you did, briefly. If you give the task back: why, what is left, and where your changes "
+            "are"
         ),
-    ]
+    ] = None
     id: Annotated[TaskId | None, Meta(description="Needed only if you work on several tasks")] = None
+    commit_message: Annotated[ReportText | None, Meta(description="The message for the whole change")] = None
+    note: Annotated[ReportText | None, Meta(description="What the reviewer should know; it is in no commit")] = None
+    reply: Annotated[ReportText | None, Meta(description="The answer to the comments on a pull request")] = None
     parts: Annotated[list[NewTask], Meta(description="Only for split")] = []
 
 

@@ -73,6 +73,8 @@ READS_WHEN = {
 # The refusals for outcomes that only an agent started by a worker may report.
 WORKER_ONLY_OUTCOMES = {
     "question": "your user is here, so ask them in your reply; you keep the task",
+    "partial": "you keep the task, so tell your user what is left; or call finish_task with given_back",
+    "no_change": "call finish_task with completed, and explain in the summary why nothing had to change",
     "split": "only an agent that a worker has started can split its task; call add_tasks, and keep your task",
 }
 NEXT_HINTS: dict[tool_model.Outcome, str] = {
@@ -200,14 +202,14 @@ async def finish_task(
     Call this as soon as the work is done and checked, before you answer the user. Repeating the call is safe.
     """
     # If a worker has started this session, only leave a report. The worker finishes the task.
-    if context.identity.task:
-        reported = await reports.set(context, request, epoch=context.identity.epoch)
-    else:
-        reported = await reports.set(context, request, _session_origin(context).actor)
-    if reported:
+    session = context.metadata.instance_id if context.identity.task else _session_origin(context).actor
+    epoch = context.identity.epoch if context.identity.task else None
+    if reported := await reports.set(context, request, session, epoch, is_named=bool(context.identity.task)):
         return reported
     if request.outcome in WORKER_ONLY_OUTCOMES:
         raise Conflict(WORKER_ONLY_OUTCOMES[request.outcome])
+    if not request.summary or request.commit_message or request.note or request.reply:
+        raise InvalidParams("no worker has started you, so give only `outcome` and `summary`, and commit yourself")
     n = task_number(request.id) if request.id else None
     facts = await work.describe(_session_origin(context), n) if request.outcome == "completed" else {}
     change = await tasks.finish(_session_origin(context), n, request.outcome, masked(request.summary), **facts)

@@ -10,6 +10,7 @@ from msgspec import Meta
 
 from claudebench.agents.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
 from claudebench.agents.domains.sessions.instructions import InstructionStore
+from claudebench.agents.domains.sessions.reports import RunReports
 from claudebench.agents.domains.sessions.task_store import (
     SessionTaskStore,
     comments_for,
@@ -103,13 +104,13 @@ async def _describe_worker_task(task_id: str, context: Context) -> str:
 
 
 @handler("hook.stop", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED)
-async def stop(
-    request: Stop, context: Context, tasks: SessionTaskStore, halts: Halts, snapshots: Snapshots
+async def stop(  # noqa: PLR0917 - the services
+    request: Stop, context: Context, tasks: SessionTaskStore, halts: Halts, snapshots: Snapshots, reports: RunReports
 ) -> TaskOffer:
     """Offer the next free task to a session that works through the list. An offer that it ignores is the last one.
 
-    An unread instruction comes first, and also continues the turn. Otherwise the turn has ended, which frees the files
-    of a session without a task.
+    An unread instruction comes first, and also continues the turn. So does the request for a report, which a worker's
+    agent gets once. Otherwise the turn has ended, which frees the files of a session without a task.
     """
     instance = request.instance_id or context.metadata.instance_id
     snapshots.end(context.workspace, instance)  # close the undo records of calls that never reported their end
@@ -119,6 +120,10 @@ async def stop(
         taken = await context.commands.hook.take_instructions(instance_id=instance)
         if taken.context:
             return TaskOffer(taken.context)
+        if request_for_report := await reports.ask(
+            context, instance, has_background_jobs=bool(request.background_tasks)
+        ):
+            return TaskOffer(request_for_report)
     origin = context.origin(instance)
     task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_offer else None
     if not task:

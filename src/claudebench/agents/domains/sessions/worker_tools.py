@@ -1,13 +1,14 @@
-"""The MCP tools as an unattended agent sees them.
+"""The MCP tools as unattended and interactive agents see them.
 
-A client repeats them in every model request, so they are short. They leave out the parameters that select a task,
-and the size limits, which an error explains.
+A client repeats them in every model request, so those of an unattended agent are short. They leave out the
+parameters that select a task, and the size limits, which an error explains.
 """
 
 from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from claudebench.agents.domains.sessions.tool_model import SESSION_OUTCOMES, WORKER_FIELDS
 from claudebench.core.rpc.task_scope import BETWEEN_AGENTS
 
 Json = dict[str, Any]
@@ -23,8 +24,15 @@ class WorkerTool(NamedTuple):
 WORKER_TOOLS = {
     "session.next_task": WorkerTool("Reread your task.", {}),
     "session.finish_task": WorkerTool(
-        "Ask the user, or fail, give back or split your task. Not needed on success.",
-        {"outcome": "", "summary": "The question or reason", "parts": 'For split. after: earlier parts, as "#1"'},
+        "Report how your task ends. Always call it, alone and last.",
+        {
+            "outcome": "completed only if all of it is done. question if the user must decide",
+            "summary": "Unless completed: the question, the reason, or what is left",
+            "commitMessage": "For the whole change: subject, empty line, short body. Omit to keep your earlier one",
+            "note": "What the reviewer should know: risks, what you could not test",
+            "reply": "To comments on your pull request",
+            "parts": 'For split. after: earlier parts, as "#1"',
+        },
     ),
     "session.comment_task": WorkerTool(
         "Note a finding.", {"text": "", "to": "Agent to notify", "handOver": "File to release"}
@@ -44,6 +52,16 @@ def shorten_tool(command: str, tool: Json, *, is_confined: bool) -> Json:
         if description:
             properties[name]["description"] = description
     return tool | {"description": short.description, "inputSchema": schema | {"properties": properties}}
+
+
+def without_worker_fields(command: str, tool: Json) -> Json:
+    """Return a `tools/list` entry for an interactive agent, which ends its task and commits by itself."""
+    if command != "session.finish_task":
+        return tool
+    schema = tool["inputSchema"]
+    properties = {name: field for name, field in schema["properties"].items() if name not in WORKER_FIELDS}
+    properties["outcome"] = properties["outcome"] | {"enum": list(SESSION_OUTCOMES)}
+    return tool | {"inputSchema": schema | {"properties": properties, "required": ["outcome", "summary"]}}
 
 
 def _outline(schema: Json) -> Json:

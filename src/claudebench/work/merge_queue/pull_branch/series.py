@@ -24,6 +24,7 @@ from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
 from claudebench.work.merge_queue.refs import SeriesBlocked, SeriesEnded
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
 from claudebench.work.merge_queue.view import SeriesChange, SeriesView, WorkBase
+from claudebench.work.model import ReviewRemarks
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -206,7 +207,7 @@ class PullSeries(Series):
         check = await self.checks.find_pass(view.trial.head) or CheckResult("unchecked")
         for change in _list_unrecorded(view):
             outcome = await self._repository.describe_landing(
-                _for_review(change, view.trial.fork), check, ChangeAuthor()
+                _for_review(change, view.trial.fork), check, ChangeAuthor(), ReviewRemarks()
             )
             own_ids = {commit.id for commit in change.commits if commit.revision == change.revision and is_as_pushed}
             await self.records.record([_with_own_commits(outcome, change, own_ids)])

@@ -25,6 +25,7 @@ class ClaudeCodePreset(Preset):
         + HOOKS_ON
     )
     resume_option = "--resume"
+    ends_at_report = True
     switches = (
         r"--(bare|safe-mode|restricted)\b|--setting-sources[= ](?!\S*user)|disableAllHooks\W+true"
         r"|CLAUDE_CODE_(SIMPLE|SAFE_MODE|PERSONAL_HOOKS_OFF)=(?!0|false)\S+"
@@ -59,8 +60,9 @@ class ClaudeCodePreset(Preset):
                 if not event.get("result"):
                     yield OutputText("log", ending.error)
             case {"type": "result"}:
-                ending.answer = event["result"]
+                ending.has_stopped = event.get("terminal_reason") == "hook_stopped"  # after others, turns can follow
                 ending.error = ""
+                ending.answer = event["result"]
 
 
 def _describe(block: Json) -> OutputText:

@@ -189,7 +189,12 @@ async def _run_program(
 ) -> HelpEnding:
     """Run the program, and describe how it has ended. A failure is not raised, because the task would be retried."""
     assignment = Assignment(
-        job.task, folder, prompt=job.task.description or "", sandbox=files.sandbox, task_json=job.task_json
+        job.task,
+        folder,
+        prompt=job.task.description or "",
+        sandbox=files.sandbox,
+        task_json=job.task_json,
+        needs_report=False,
     )
     environment = {**files.environment, "PWD": str(folder)}
     try:

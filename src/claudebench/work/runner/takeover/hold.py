@@ -64,7 +64,7 @@ class TaskTakeover:
     def message(self) -> str:
         """The commit message with which the work would land."""
         state = self.worktree.state
-        return state.message or default_message(self.task.text, state.summary)
+        return state.message or default_message(self.task.text)
 
     def set_message(self, message: str) -> None:
         """Replace the commit message, including what the user's commits have contributed to it."""

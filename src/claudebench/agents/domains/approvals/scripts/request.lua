@@ -23,7 +23,7 @@ if not remembered then remembered = redis.call('HGET', k_answers(''), always_has
 local task = running_task(started_for(session)) -- its worker must know of calls that never ran
 if task and member_of(task.owner) ~= calling_member() then task = nil end -- a hook can name any task
 if remembered then
-  if task then set_fact(task, call_hash, nil) end
+  if task then set_question(task, call_hash, nil) end
   local answer = cjson.decode(redis.call('HGET', k_remembered, remembered))
   return {'', remembered, answer.state, answer.reason, 0}
 end
@@ -69,5 +69,5 @@ if member ~= '' then redis.call('HSET', k_question(id), 'member', member) end
 redis.call('HSET', k_asked(session), call_hash, id)
 redis.call('PEXPIRE', k_asked(session), ASKED_KEPT_MS)
 redis.call('ZADD', k_questions, now_ms, id)
-if task then set_fact(task, call_hash, id) end
+if task then set_question(task, call_hash, id) end
 return {emit('approval.requested', id, '{"instanceId":"' .. actor .. '","question":' .. call .. '}'), id, 'open', '', 0}

@@ -1,23 +1,16 @@
--- get_report: returns what has happened since a worker started the last program for a task.
--- A fact counts if it is not older than `within_ms`, or if no call has returned it yet: this call may be late.
+-- get_report: returns what has happened since a worker began the latest run for a task.
 --
--- flags  allow-oom
--- uses  clock runs
+-- uses  runs
 -- KEYS  question
--- ARGV  given_ms member n within_ms
--- Returns {session, report, call that has no approval}, each '' if there is none. The last two are JSON objects.
+-- ARGV  given_ms member n
+-- Returns {session, report, call that has no approval, 1 if the agent was asked for its report, {refused call, ...}}.
+-- The first three are '' if there is none. The report and the call without an approval are JSON objects.
 local t = running_task(n, '')
-local facts = t and member_of(t.owner) == member and read_facts(t) or {}
-local reply = {'', '', ''}
-for name, fact in pairs(facts) do
-  if fact.is_read and now_ms - fact.ms > tonumber(within_ms) then facts[name] = nil
-  elseif name == 'session' then reply[1] = fact.value
-  elseif name == 'report' then reply[2] = fact.value
-  else
-    local call, state, is_received = unpack(redis.call('HMGET', k_question(fact.value), 'call', 'state', 'isReceived'))
-    if call and state ~= 'denied' and not is_received then reply[3] = call end
-  end
-  fact.is_read = true
+if not t or member_of(t.owner) ~= member then return {'', '', '', 0, {}} end
+local run = load_run(t)
+local unapproved = ''
+for _, id in pairs(run.questions) do
+  local call, state, is_received = unpack(redis.call('HMGET', k_question(id), 'call', 'state', 'isReceived'))
+  if call and state ~= 'denied' and not is_received then unapproved = call end
 end
-if next(facts) then write_facts(t, facts) end
-return reply
+return {run.session or '', run.report or '', unapproved, run.asked == 'idle' and 1 or 0, run.refused}

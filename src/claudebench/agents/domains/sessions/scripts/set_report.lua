@@ -2,10 +2,11 @@
 --
 -- flags  allow-oom
 -- uses  runs new_task refuse
--- ARGV  given_ms member session n epoch outcome report
--- With `session`, it is the task for which a worker has started this session, and `n` is '' or the same. Without it,
--- `epoch` can be ''. `report` is JSON. Returns the number of the task, 0 if no worker has started the session.
-if session ~= '' then
+-- ARGV  given_ms member session n epoch is_named outcome report
+-- `session` is the caller's, or ''. If `is_named` is 1, the task is `n`, and `epoch` can be ''. Otherwise it is the
+-- task for which a worker has started the session, and `n` is '' or the same. `report` is JSON.
+-- Returns the number of the task, 0 if no worker has started the session.
+if is_named == '' then
   local task_n, task_epoch = started_for(session)
   if not task_n then return 0 end
   if n ~= '' and n ~= task_n then return refuse(CONFLICT, 'your only task is t-' .. task_n .. '; leave out `id`') end
@@ -15,7 +16,14 @@ end
 local t = running_task(n, epoch)
 if not t then return refuse(STALE, 'the task t-' .. n .. ' has ended or was taken from your worker; stop now') end
 if member_of(t.owner) ~= member then return refuse(UNAUTHORIZED, 'a worker of another user has t-' .. n) end
+if session ~= '' and is_helper(session, n) then
+  return refuse(CONFLICT, 'only the agent that started you can finish t-' .. n .. '; answer it with your result')
+end
 local refusal = outcome == 'split' and refuse_split(t)
 if refusal then return refusal end
-set_fact(t, 'report', report)
+local run = load_run(t)
+run.report = report
+run.outcome = outcome
+run.has_returned = nil
+store_run(t, run)
 return t.n

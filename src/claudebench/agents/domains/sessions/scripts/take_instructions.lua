@@ -1,7 +1,7 @@
 -- take_instructions: returns the instructions that the session `actor` has not received, oldest first, and only once.
 --
 -- flags  allow-oom
--- uses  session task persons agent_sessions instructions event
+-- uses  session task persons agent_sessions instructions runs event
 -- KEYS  unread
 -- ARGV  given_ms actor meta
 -- A reply has at most about REPLY_BYTES; the next hook returns the rest. Returns {position, {row, ...}}, with rows as
@@ -28,6 +28,7 @@ local function take_from_task(t)
   local progress = load_progress(t)
   for _, row in ipairs(instruction_rows(t, actor, progress.sent + 1, progress.count)) do
     if not add_row(row) then break end
+    withdraw_report(t)
     progress.sent = instruction_number(row[1])
   end
   delivered = delivered + mark_delivered(t, progress)

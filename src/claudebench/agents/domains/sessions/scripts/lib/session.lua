@@ -102,9 +102,7 @@ local function join_run(i, n)
   local t = load_task(n)
   set_work(i, 'startedFor', n .. ' ' .. (t and t.epoch or 0))
   if not t or member_of(t.owner) ~= member_of(i) then return end
-  local starter = redis.call('HGET', k_session(i), 'startedBy') or ''
-  local is_helper = session_of(i) ~= i or starter ~= i and started_for(starter) == n
-  if is_helper then return end -- it has inherited the task from the agent, whose instructions it must not take
+  if is_helper(i, n) then return end -- it must not take the agent's instructions
   local progress = load_progress(t)
   local has_prompt = prompt_code(t) ~= ''
   if progress.sent > 0 and not has_prompt and reader_of(t) ~= i then
@@ -113,7 +111,9 @@ local function join_run(i, n)
   end
   if progress.count > math.min(progress.sent, progress.delivered) then notify_reader(i, t) end
   redis.call('HSET', k_task(n), 'agent', t.epoch .. ' ' .. i)
-  set_fact(t, 'session', i)
+  local run = load_run(t)
+  run.session = i
+  store_run(t, run)
 end
 
 -- Offers of tasks to a session that works through the list.
