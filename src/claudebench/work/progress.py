@@ -40,6 +40,7 @@ class ProgressKind(Enum):
     PUSH_REFUSED = auto()
     LEFT_OUT = auto()
     NOT_APPROVED = auto()
+    RESTARTED = auto()
     LANDED = auto()
     PUSHED = auto()
     KEPT = auto()
@@ -130,6 +131,7 @@ LABELS = {
     ProgressKind.CHECK_FAILED: "check failed",
     ProgressKind.PUSH_REFUSED: "push refused",
     ProgressKind.LEFT_OUT: "left out",
+    ProgressKind.RESTARTED: "restarted",
     ProgressKind.NOT_APPROVED: "not approved",
     ProgressKind.LANDED: "landed",
     ProgressKind.PUSHED: "pushed",

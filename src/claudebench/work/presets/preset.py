@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 
 from claudebench.client.worker.job import OutputText
+from claudebench.work.programs.failure import FailureKind, RunFailure
 from claudebench.work.programs.program import Launch
 
 if TYPE_CHECKING:
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
     from claudebench.work.programs.program import Assignment, Ending
 
 Json = dict[str, Any]
-TOO_MANY_REQUESTS = 429
 LONG_WAIT_S = 60
 """An agent that would wait longer before its next request is stopped, so that another one can do the task."""
 CALL_CHARS_MAX = 200
@@ -29,6 +29,7 @@ class Preset(ABC):
     """The options that let the agent edit files, run commands and print JSON, separated by spaces."""
     resume_option: str  # the option that takes the id of a conversation to resume, such as `--resume`
     ends_at_report = False  # whether it obeys a hook that stops it after a tool call; `read` then sets `has_stopped`
+    login_arguments: str  # what follows the program's name in the command that logs the user in
     switches = "(?!)"  # matches nothing
     """A regular expression for the options, and the variables as `NAME=value`, that switch the hooks off."""
 
@@ -77,6 +78,12 @@ def record_retry(ending: Ending, wait_s: float) -> OutputText:
 
     A wait above `LONG_WAIT_S` is also recorded in `ending` as a usage limit, which makes the worker stop the agent.
     """
+    ending.activity.has_open_request = True
     if wait_s > LONG_WAIT_S:
-        ending.limit_resets_at = time.time() + wait_s
-    return OutputText("log", f"the model has refused a request; the next one follows in {wait_s:.0f} s")
+        ending.failure = RunFailure(FailureKind.USAGE_LIMIT, resets_at=time.time() + wait_s)
+    return describe_retry(wait_s)
+
+
+def describe_retry(wait_s: float) -> OutputText:
+    """Return the line of `record_retry`, and record nothing."""
+    return OutputText("log", f"a request to the model has failed; the next one follows in {wait_s:.0f} s")

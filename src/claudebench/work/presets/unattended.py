@@ -21,7 +21,8 @@ from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.errors import SettingsError
 from claudebench.work.presets.sandbox.access import provide_access
 from claudebench.work.presets.sandbox.storage import create_conversation_folder
-from claudebench.work.programs.program import CannotConfine, Program, Unguarded
+from claudebench.work.programs.failure import FailureKind, RunFailure
+from claudebench.work.programs.program import CannotConfine, Program, Unguarded, last_line
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -35,12 +36,6 @@ if TYPE_CHECKING:
 PRESETS: dict[str, Preset] = {
     name: import_module(f"{agent.preset_package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
 }
-ERROR_CHARACTERS_MAX = 500
-# No agent has an error code for a wrong model. A message that this misses counts as an ordinary failure.
-_MODEL_ERROR = re.compile(
-    r"(?i)model.{0,300}not[ _]?(found|exist|available)|(unknown|invalid|unsupported) model"
-    r"|model (is not supported|identifier is invalid|unavailable)|requested entity was not found"
-)
 _LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
 
 
@@ -57,6 +52,8 @@ class AgentProgram(Program):
         self.has_hooks = not is_custom  # a custom command need not begin a session
         self.reads_prompt = not is_custom
         self.ends_at_report = self._preset.ends_at_report and not is_custom  # a custom command keeps its last message
+        self.reports_activity = not is_custom
+        self.login_command = f"{name} {self._preset.login_arguments}"
         self.model = ""
         self.choice = None if is_custom else AgentChoice(KNOWN_AGENTS[agent].program)
 
@@ -91,19 +88,41 @@ class AgentProgram(Program):
 
     def read(self, line: str, ending: Ending) -> list[OutputText]:
         """Record the event in an output line in `ending`, and return the texts to show for it."""
+        activity = ending.activity
+        progress = activity.progress
         with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # not a known event
             pieces = [piece for piece in self._preset.read(json.loads(line), ending) if piece.text.strip()]
+            if activity.progress != progress:
+                ending.failure = None  # the client has recovered, for example by shortening the conversation
+                activity.last_steps.extend(piece.text for piece in pieces if piece.kind != "log")
             if not self._is_custom:
                 return pieces
         return super().read(line, ending)
 
     def finish(self, ending: Ending, assignment: Assignment) -> None:
-        """Complete the result of a run that has exited. An error or a usage limit makes its exit code non-zero."""
+        """Complete the result of a run that has exited. It has a failure if and only if its exit code is non-zero."""
         self._preset.finish(ending, assignment)
-        if ending.error or ending.limit_resets_at is not None:  # some agents exit with 0 then
-            ending.code = ending.code or 1
-        if self.model and ending.code and ending.limit_resets_at is None:
-            ending.model_error = _find_model_error(ending)
+        if not ending.failure and not ending.code:
+            return
+        ending.code = ending.code or 1  # some agents exit with 0 after an error
+        kind = self._classify(ending, is_resumed=bool(assignment.conversation))
+        failure = ending.failure or RunFailure(kind)
+        # A client that does not start prints its error first, and advice after it.
+        output_line = ending.output.partition("\n")[0] if kind is FailureKind.CANNOT_START else last_line(ending.output)
+        ending.failure = failure._replace(kind=kind, message=str(failure.message or output_line))
+
+    def _classify(self, ending: Ending, *, is_resumed: bool) -> FailureKind:
+        """Return the kind of a failure, from what the client has reported and from how far the run has come."""
+        kind = ending.failure_kind or FailureKind.TASK
+        if ending.activity.has_answered:
+            return FailureKind.UNREACHABLE if kind is FailureKind.WRONG_MODEL else kind  # the model does exist
+        if kind not in {FailureKind.TASK, FailureKind.CONVERSATION_UNUSABLE}:
+            return kind
+        if is_resumed and not self._is_custom:  # few clients have a field for a lost conversation
+            return FailureKind.CONVERSATION_UNUSABLE
+        if self.reports_activity and not ending.failure and not ending.conversation:
+            return FailureKind.CANNOT_START
+        return FailureKind.TASK  # a new conversation would begin with the same prompt
 
     def require_guard(self, directory: Path) -> None:
         """Raise Unguarded unless the server at `url` would check the calls of the agent in a directory."""
@@ -124,14 +143,6 @@ class AgentProgram(Program):
             if match := re.match(switches, f"{name}={value}"):
                 return match[0]
         return ""
-
-
-def _find_model_error(ending: Ending) -> str:
-    """Return the line in which a failed agent reports that it cannot use its model, or ''."""
-    # Once a conversation has begun, the output also has the model's own words, which can be about anything.
-    text = ending.error if ending.conversation else f"{ending.error}\n{ending.output}"
-    lines = (line.strip()[:ERROR_CHARACTERS_MAX] for line in text.splitlines())
-    return next(filter(_MODEL_ERROR.search, lines), "")
 
 
 def find_programs(names: Sequence[str]) -> list[Program]:

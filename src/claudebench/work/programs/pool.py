@@ -1,8 +1,9 @@
 """Chooses the program for a run, and pauses a program that cannot work, so that no task is blamed for it.
 
-Each program has a circuit breaker. A usage limit opens it until that limit resets, and so do five different tasks in a
-row that fail at once. When the pause is over, one run goes first, as a probe. If it fails in the same way, the next
-pause is twice as long as the previous one. A worker whose programs are all paused claims nothing.
+Each program has a circuit breaker. An agent's failure opens it if no task is the cause, such as an outage or a usage
+limit. So do five different tasks in a row that fail at once. When the pause is over, one run goes first, as a probe.
+It closes the breaker as soon as its model answers. If it fails, the next pause is twice as long as the previous one.
+A worker whose programs are all paused claims nothing.
 
 A task can choose an agent and a model. Each model has its own circuit breaker, because it can have its own usage limit.
 The server knows the paused choices, and keeps their tasks in the queue while other tasks run.
@@ -13,6 +14,7 @@ Pauses follow the wall clock, because the monotonic one stands still while a lap
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from time import localtime, strftime, time
@@ -23,6 +25,7 @@ from claudebench.base.retry import doubled_s
 from claudebench.client.worker.job import Paused, to_utf8
 from claudebench.client.worker.outcome import log
 from claudebench.errors import ClaudeBenchError, join_names
+from claudebench.work.programs.failure import OUTAGES, FailureKind
 from claudebench.work.programs.program import last_line
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
@@ -38,13 +41,21 @@ TICK_S = 0.25
 PUBLISH_S = 1.0
 REASON_MAX = 2_000  # characters
 PAUSED_CHOICES_MAX = 100  # as many as `instance.set_pause` accepts
+FAILURES_MAX = 5  # tasks in a row that fail at once pause the program
+# A command of the user does not report whether it works, so these two durations stand in for a model's answer.
 AT_ONCE_S = 10.0  # a failure within this time suggests a broken program rather than a hard task
-FAILURES_MAX = 5  # such failures in a row pause the program
 PROBE_S = 60.0  # a probe that runs for this long has succeeded
 FAILING_PAUSE_FIRST_S = 0.25
 FAILING_PAUSE_MAX_S = 120.0
 LIMIT_PAUSE_FIRST_S = 60.0  # after a usage limit whose reset time is unknown
 LIMIT_PAUSE_MAX_S = 1800.0
+OUTAGE_PAUSE_FIRST_S = 10.0
+OUTAGE_PAUSE_MAX_S = 240.0
+LOGIN_PAUSE_MAX_S = 60.0  # the user who has logged in again is waiting
+AWAITED_OUTAGE_MAX_S = 12 * 3600.0  # `--until-empty` does not wait for a longer outage
+OUTAGES_MAX = 5  # a task that has met this many separate outages may be their cause, so the user is asked
+INTERRUPTED_TASKS_MAX = 1_000  # tasks whose outages are counted
+SKIPPED_PROBES = 3  # the task of a failed probe is delayed by this many pauses
 AWAITED_PAUSE_MAX_S = 10.0  # `--until-empty` does not wait for a longer pause without a known end
 # A reset time that lies further in the past or in the future counts as unknown.
 RESET_PAST_MAX_S = 600.0
@@ -52,6 +63,11 @@ RESET_FUTURE_MAX_S = 8 * 86_400.0
 RELEASE_DELAY_MIN_S = 30.0  # the least delay of a task that is released because its program keeps failing
 DAY_S = 86_400
 TRY_LATER = 75  # the exit code with which a program releases its task
+_OUTAGE_REASONS = {
+    FailureKind.UNREACHABLE: "{name} is paused until its vendor answers again: {error}",
+    FailureKind.LOGIN_REFUSED: "{name} is paused, because its login is refused: {error} · To log in, type: {login}",
+    FailureKind.CANNOT_START: "{name} is paused, because it does not start: {error} · If it needs a login: {login}",
+}
 
 
 @dataclass(slots=True, eq=False)
@@ -68,6 +84,8 @@ class ProgramState:
         delay_s: how long a task that is released during the pause stays unavailable.
         is_awaited: whether `--until-empty` waits for the end of the pause.
         probe_began: the Unix time at which the current probe began, or 0.
+        outage: the kind of failure that has caused the current pause, if that is an outage.
+        outage_began: the Unix time at which that outage began.
     """
 
     program: Program
@@ -80,6 +98,8 @@ class ProgramState:
     delay_s: float = 0
     is_awaited: bool = True
     probe_began: float = 0
+    outage: FailureKind | None = None
+    outage_began: float = 0
 
     @property
     def is_waiting(self) -> bool:
@@ -115,12 +135,21 @@ class ProgramPool:
         self._queue_pause_reason = ""  # why no program may run, such as a used-up budget; '' if they may
         self._queue_pause_task: asyncio.Future[None] | None = None  # waits for the end of that pause
         self._on_resume: Callable[[], object] = lambda: None
+        self._working_agents: set[str] = set()  # the agents for which some model has answered
+        self._recoveries: Counter[str] = Counter()  # by agent: the pauses that an answer of its model has ended
+        self._outages_by_task: dict[str, set[tuple[str, int]]] = {}  # each as an agent and its recoveries until then
 
     @property
     def reasons(self) -> list[str]:
         """A sentence for each pause in force."""
         reasons = [self._queue_pause_reason, *(state.reason for state in self._states.values())]
         return [reason for reason in reasons if reason]
+
+    @property
+    def expects_recovery(self) -> bool:
+        """Whether all programs are paused, and one of them will probably continue."""
+        is_paused = all(state.reason for state in self._defaults)
+        return is_paused and any(state.is_awaited for state in self._defaults)
 
     @asynccontextmanager
     async def control(self, loop: TaskLoop) -> AsyncIterator[None]:
@@ -198,18 +227,50 @@ class ProgramPool:
         names = {str(choice) for choice in choices} | {choice.agent for choice in choices}
         return tuple(name for name in sorted(names) if all(map(condition, self._find_states(name))))
 
+    def record_answer(self, program: Program) -> None:
+        """Record that a program's model has answered for the first time in a run. A probe has then succeeded."""
+        self._working_agents.add(program.agent)
+        state = self._states[program]
+        if state.probe_began:
+            self._recoveries[program.agent] += 1
+            self._resume(state)
+
     def record(self, program: Program, job: Job, ending: Ending) -> bool:
         """Update a program's circuit breaker after a run. Return True if the run should not count against the task."""
         state = self._states[program]
-        if ending.limit_resets_at is not None:
-            self._pause_for_limit(state, ending.limit_resets_at)
+        failure = ending.failure
+        if failure and failure.kind is FailureKind.USAGE_LIMIT:
+            self._pause_for_limit(state, failure.resets_at)
             return True
-        if ending.model_error:
+        if failure and failure.kind in OUTAGES:
+            self._pause_for_outage(state, failure.kind, failure.describe(job.mask))
+            return self._count_outage(program, job) < OUTAGES_MAX
+        self._outages_by_task.pop(job.id, None)
+        if failure and failure.kind is FailureKind.WRONG_MODEL:
             if state.is_on_demand:  # the task has named a wrong model
                 return False
-            self._pause_for_model(state, job.mask(ending.model_error))
+            self._pause_for_model(state, failure.describe(job.mask))
             return True
-        program_works = ending.code in {0, TRY_LATER} or ending.seconds >= AT_ONCE_S or ending.report.outcome
+        if ending.failure_kind in {FailureKind.CONVERSATION_UNUSABLE, FailureKind.STALLED}:
+            return False  # this shows neither that the program works, nor that it does not
+        return self._record_exit(state, job, ending)
+
+    def _count_outage(self, program: Program, job: Job) -> int:
+        """Return how many separate outages a task has met. After `OUTAGES_MAX`, the count begins again."""
+        outages = self._outages_by_task.pop(job.id, set())
+        outages.add((program.agent, self._recoveries[program.agent]))
+        if len(outages) < OUTAGES_MAX:
+            self._outages_by_task[job.id] = outages
+        if len(self._outages_by_task) > INTERRUPTED_TASKS_MAX:
+            oldest = next(iter(self._outages_by_task))
+            del self._outages_by_task[oldest]
+        return len(outages)
+
+    def _record_exit(self, state: ProgramState, job: Job, ending: Ending) -> bool:
+        """Record a run that has succeeded, or whose failure has no known cause. Return as `record` does."""
+        program = state.program
+        has_worked = ending.activity.has_answered if program.reports_activity else ending.seconds >= AT_ONCE_S
+        program_works = ending.code in {0, TRY_LATER} or has_worked or ending.report.outcome
         if program_works:
             state.failures = 0
             if not state.is_waiting:  # or else the run began before the pause
@@ -283,6 +344,29 @@ class ProgramPool:
         end = strftime("%H:%M" if state.until < now + DAY_S else "%d %b %H:%M", localtime(state.until))
         self._set_paused(state, f"{state.program.name} has reached its usage limit, paused until {end}")
 
+    def _pause_for_outage(self, state: ProgramState, kind: FailureKind, error: str) -> None:
+        """Pause an agent that cannot reach its model, for twice as long as the last time."""
+        if state.is_waiting:
+            return  # another run has reported the same outage
+        program = state.program
+        is_unreachable = kind is FailureKind.UNREACHABLE
+        has_probe_failed = state.outage is kind
+        reason = state.reason  # the message can have a request's id, and a new reason would be printed again
+        if not has_probe_failed:
+            state.pauses = 0
+            state.outage_began = time()
+            reason = _OUTAGE_REASONS[kind].format(name=program.name, error=error, login=program.login_command)
+        state.pauses += 1
+        pause_max_s = OUTAGE_PAUSE_MAX_S if is_unreachable else LOGIN_PAUSE_MAX_S
+        pause_s = doubled_s(OUTAGE_PAUSE_FIRST_S, pause_max_s, state.pauses)
+        state.until = time() + pause_s
+        # The task may provoke the failure, so the next probes get other tasks.
+        state.delay_s = SKIPPED_PROBES * pause_s if has_probe_failed else 0
+        # A login that has never worked is a mistake in the setup, such as a wrong key in CI. Waiting cannot help.
+        can_recover = is_unreachable or program.agent in self._working_agents
+        state.is_awaited = can_recover and time() < state.outage_began + AWAITED_OUTAGE_MAX_S
+        self._set_paused(state, reason, outage=kind)
+
     def _pause_for_model(self, state: ProgramState, error: str) -> None:
         """Pause a program whose model is wrong. Every task would fail in the same way."""
         state.until = time() + LIMIT_PAUSE_MAX_S
@@ -301,8 +385,9 @@ class ProgramPool:
             state.delay_s = RELEASE_DELAY_MIN_S + 4 * pause_s
             self._set_paused(state, reason)
 
-    def _set_paused(self, state: ProgramState, reason: str) -> None:
+    def _set_paused(self, state: ProgramState, reason: str, outage: FailureKind | None = None) -> None:
         """Mark a program as paused, report the reason if it is new, and adjust how many tasks the worker claims."""
+        state.outage = outage
         if reason != state.reason:
             state.reason = reason
             message = reason
@@ -316,6 +401,7 @@ class ProgramPool:
         """End a program's pause, if it has one: reset its circuit breaker, report that, and allow claims again."""
         if state.reason:
             state.reason = ""
+            state.outage = None
             state.failures = 0
             state.pauses = 0
             state.probe_began = 0
@@ -338,13 +424,14 @@ class ProgramPool:
             self._task_loop.throttle(jobs_max=None, skipped_agents=skipped)
 
     async def _follow_clock(self) -> None:
-        """Periodically allow the probes that are due, and resume programs whose probe has run long enough."""
+        """Periodically allow the probes that are due, and resume commands whose probe has run long enough."""
         while True:
             await asyncio.sleep(TICK_S)
             for state in list(self._states.values()):
-                if state.probe_began and time() > state.probe_began + PROBE_S:
+                has_long_probe = state.probe_began and time() > state.probe_began + PROBE_S
+                if has_long_probe and not state.program.reports_activity:
                     self._resume(state)
-                if state.is_on_demand and not state.runs and time() > state.until + PROBE_S:
+                if state.is_on_demand and not state.runs and time() > state.until + state.delay_s + PROBE_S:
                     del self._states[state.program]  # tasks can name any number of models
             self._update_claim_limit()
 

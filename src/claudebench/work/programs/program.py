@@ -12,6 +12,7 @@ import msgspec
 from claudebench.agents.protocol.arguments import fill_arguments
 from claudebench.client.generated.types import RunReport, Task
 from claudebench.client.worker.job import OutputText
+from claudebench.work.programs.activity import AgentActivity
 from claudebench.work.programs.sandbox.policy import SandboxAccess
 
 if TYPE_CHECKING:
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.base.agent_choice import AgentChoice
+    from claudebench.work.programs.failure import FailureKind, RunFailure
     from claudebench.work.programs.sandbox.sandbox import Sandbox
 
 
@@ -63,10 +65,9 @@ class Ending:
         output: the end of its output, as people read it.
         answer: the last message of a coding agent.
         conversation: the id with which its conversation can be resumed.
-        error: the error with which a coding agent has given up.
+        failure: why a coding agent has failed. A command of the user has only its exit code.
+        activity: what a coding agent has done, and what it was waiting for.
         announced_reset: the Unix time at which a usage limit ends, although the agent may still continue.
-        limit_resets_at: set if it reached a usage limit: the Unix time of the reset, or 0 if that is unknown.
-        model_error: the agent's message if the chosen model does not exist, or the account cannot use it.
         is_over_budget: a budget has stopped it.
         has_stopped: the agent has ended its last turn after its report. Only background jobs keep it running.
         report: what the server knows about the run, such as the outcome that the agent has reported.
@@ -77,13 +78,17 @@ class Ending:
     output: str = ""
     answer: str = ""
     conversation: str = ""
-    error: str = ""
+    failure: RunFailure | None = None
+    activity: AgentActivity = field(default_factory=AgentActivity)
     announced_reset: float = 0
-    limit_resets_at: float | None = None
-    model_error: str = ""
     is_over_budget: bool = False
     has_stopped: bool = False
     report: RunReport = field(default_factory=lambda: RunReport(halted=False, guarded=False))
+
+    @property
+    def failure_kind(self) -> FailureKind | None:
+        """The kind of `failure`, if there is one."""
+        return self.failure.kind if self.failure else None
 
 
 def last_line(text: str) -> str:
@@ -112,6 +117,10 @@ class Program:
     """Whether the server must receive hooks from each of its runs."""
     ends_at_report = False
     """Whether a hook stops it as soon as it has reported, which saves a model request."""
+    reports_activity = False
+    """Whether its output shows when its model answers, and which tool calls are open."""
+    login_command = ""
+    """What the user types to log its agent in."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self.command = command

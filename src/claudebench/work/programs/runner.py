@@ -6,8 +6,9 @@ import asyncio
 import errno
 import os
 from codecs import getincrementaldecoder
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import groupby
 from pathlib import Path
 from time import monotonic
@@ -43,9 +44,12 @@ from claudebench.work.model import (
     keep_last_words,
     read_metadata,
 )
+from claudebench.work.programs.activity import wait_for_silence
+from claudebench.work.programs.failure import FailureKind
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
+from claudebench.work.programs.recovery import RunRecovery, conclude_failure
 from claudebench.work.programs.sandbox.policy import SandboxAccess
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind, ignore_progress
 
@@ -55,6 +59,7 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.work.programs.budgets import WorkerBudgets
+    from claudebench.work.programs.failure import RunFailure
     from claudebench.work.programs.pool import ProgramPool
     from claudebench.work.programs.program import Program
 
@@ -68,6 +73,8 @@ RELEASED_MAX_S = 3600.0
 GIVEN_BACK_MAX = 3  # at this many releases, a task that the agent gives back becomes a question for the user
 REPORT_RESULT = "End by calling finish_task. Put your result into its summary, also if the task is completed."
 PARTS_COMPLETED = "Its parts are completed."
+# Some agents would keep the task while they wait for the reset, or retry with the same login.
+_STOPPING_FAILURES = {FailureKind.USAGE_LIMIT, FailureKind.LOGIN_REFUSED}
 
 
 class ProgramOutput:
@@ -141,6 +148,27 @@ class TaskInterrupted(ReleaseTask):
         self.reason = reason
 
 
+class EarlyStop:
+    """Stops a running program by expiring its time limit, and remembers why."""
+
+    def __init__(self, timeout_s: float | None) -> None:
+        self.limit = asyncio.timeout(timeout_s)
+        self.is_requested = False
+        self.failure: RunFailure | None = None  # None for an agent that has reported
+        self._has_ended = False
+
+    def request(self, failure: RunFailure | None) -> None:
+        """Stop the program, unless it has ended or is already being stopped."""
+        if not self.is_requested and not self._has_ended and not self.limit.expired():
+            self.is_requested = True
+            self.failure = failure
+            self.limit.reschedule(0)
+
+    def close(self) -> None:
+        """Record that the program has ended."""
+        self._has_ended = True
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgramRunner:
     """Runs a program of the pool for each task.
@@ -174,6 +202,7 @@ class ProgramRunner:
             return TaskResult(summary=PARTS_COMPLETED)
         prompt = join_paragraphs(f"Do the task {job.id}: {job.text}", job.task.description, REPORT_RESULT)
         assignment = Assignment(job.task, Path.cwd(), prompt, task_json=job.task_json)
+        recovery = RunRecovery(self.pool, job, self.emit)
         while True:
             with self.pool.use(chosen=job.task.agent or "") as program:
                 if program.choice:
@@ -183,8 +212,8 @@ class ProgramRunner:
                 except Unguarded as error:
                     self.pool.pause(program, str(error))
                     continue
-                should_retry = self.pool.record(program, job, ending)
-                if not should_retry:
+                needs_another_run = recovery.record(program, ending)
+                if not needs_another_run:
                     break
         await self.require_success(job, program, ending)
         if parts := ending.report.parts:
@@ -222,6 +251,7 @@ class ProgramRunner:
             return ending
         reminder = assignment._replace(prompt=ASK_FOR_REPORT, conversation=ending.conversation)
         reminded = await self.run_once(job, program, reminder, environment, kept_open)
+        reminded.activity.has_answered |= ending.activity.has_answered
         reminded.answer = reminded.answer or ending.answer
         reminded.report.refused_calls = [*(report.refused_calls or ()), *(reminded.report.refused_calls or ())]
         reminded.report.waited_for = reminded.report.waited_for or report.waited_for
@@ -235,7 +265,7 @@ class ProgramRunner:
         environment: Mapping[str, str],
         kept_open: Sequence[int] = (),
     ) -> Ending:
-        """Run a program until it ends, or reaches a usage limit or a budget.
+        """Run a program until it ends. Stop an agent that has reported, cannot continue, or has used up a budget.
 
         Raises:
             TaskInterrupted: `claudebench halt` stopped the agent, whose exit code then means nothing.
@@ -254,26 +284,15 @@ class ProgramRunner:
         began_s = monotonic()
         if not find_program(command[0]):
             raise ProgramNotStarted(job, f"the program {command[0]!r} was not found")
-        limit = asyncio.timeout(self.timeout_s)
-
-        def read(line: str) -> list[OutputText]:
-            """Translate a line of output, and stop the program if the line shows a usage limit or its end."""
-            pieces = _read_line(program, assignment, line, ending)
-            # Some agents would keep the task while they wait for the reset, or for their background jobs.
-            is_over = ending.limit_resets_at is not None or ending.has_stopped
-            if is_over and is_running and not limit.expired():
-                limit.reschedule(0)
-            return pieces
-
-        output = ProgramOutput(job, self.emit, read)
-        is_running = True
-        budget_watcher = None
+        stop = EarlyStop(self.timeout_s)
+        output = ProgramOutput(job, self.emit, partial(self._read_line, program, assignment, ending, stop))
+        watchers: list[asyncio.Task[None]] = []
         try:
             async with _surroundings(program, assignment, command[0], environment) as (inherited, mount_options):
                 env = await self._replace_token(job, program, assignment, {**inherited, **self.variables, **variables})
                 env |= _task_variables(job)
-                budget_watcher = asyncio.create_task(self.budgets.watch(job, ending, limit)) if self.budgets else None
-                async with limit:
+                watchers = self._start_watchers(job, program, ending, stop, began_s)
+                async with stop.limit:
                     ending.code = await run_program(
                         command,
                         stdin=stdin,
@@ -283,23 +302,63 @@ class ProgramRunner:
                         kept_open=kept_open,
                         mount_options=mount_options,
                     )
-        except TimeoutError:  # a usage limit or a budget also stops the program by expiring `limit`
-            if ending.limit_resets_at is None and not ending.is_over_budget and not ending.has_stopped:
+        except TimeoutError:  # a budget also stops the program by expiring the limit
+            if not stop.is_requested and not ending.is_over_budget:
                 raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
         except OSError as error:
             if error.errno == errno.E2BIG:
                 raise FailTask("the text is too long for an argument; let the program read it from stdin") from None
             raise ProgramNotStarted(job, f"{command[0]} cannot be started: {error.strerror}") from None
         finally:
-            is_running = False
-            if budget_watcher:
-                budget_watcher.cancel()
+            stop.close()
+            for watcher in watchers:
+                watcher.cancel()
             output.finish()
+        if stop.is_requested:  # what the agent prints about being stopped is not the cause
+            ending.failure = stop.failure
         ending.output = str(output)
         ending.seconds = monotonic() - began_s
         program.finish(ending, assignment)
         await self._read_report(job, program, ending)
         return ending
+
+    def _read_line(
+        self, program: Program, assignment: Assignment, ending: Ending, stop: EarlyStop, line: str
+    ) -> list[OutputText]:
+        """Translate a line as `Program.read` does, and act on the facts that it has added to `ending`."""
+        known_conversation = ending.conversation
+        had_answered = ending.activity.has_answered
+        pieces = program.read(line, ending)
+        if assignment.on_conversation and ending.conversation != known_conversation:
+            assignment.on_conversation(ending.conversation)
+        if ending.activity.has_answered and not had_answered:
+            self.pool.record_answer(program)
+        if ending.has_stopped or ending.failure_kind in _STOPPING_FAILURES:
+            stop.request(ending.failure)
+        return pieces
+
+    def _start_watchers(
+        self, job: Job, program: Program, ending: Ending, stop: EarlyStop, began_s: float
+    ) -> list[asyncio.Task[None]]:
+        """Start the tasks that stop a program if it has used up a budget, or stays silent."""
+        watchers = []
+        if self.budgets:
+            watchers.append(asyncio.create_task(self.budgets.watch(job, ending, stop.limit)))
+        if program.reports_activity:
+            watchers.append(asyncio.create_task(self._stop_if_silent(job, ending, stop, began_s)))
+        return watchers
+
+    async def _stop_if_silent(self, job: Job, ending: Ending, stop: EarlyStop, began_s: float) -> None:
+        async def waits_for_approval() -> bool:
+            # Codex reports a tool call only after its hooks have allowed it, so only the server knows of the wait.
+            questions = (await self.server.approval.list()).questions
+            if not questions:
+                return False
+            report = await self.server.agent.get_report(job.id, within_ms=round((monotonic() - began_s) * 1000))
+            return any(question.instance_id == report.instance_id for question in questions)
+
+        with suppress(TaskInterrupted):  # the task loop cancels the run
+            stop.request(await wait_for_silence(ending.activity, waits_for_approval))
 
     async def _read_report(self, job: Job, program: Program, ending: Ending) -> None:
         """Add the server's report to `ending`. Raise TaskInterrupted if a halt, not a budget, stopped the agent."""
@@ -418,7 +477,7 @@ def _require_exit_code(job: Job, program: Program, ending: Ending) -> None:
     if ending.code == TRY_LATER:
         raise ReleaseTask(_release_delay_s(job))
     if ending.code:
-        raise _describe_failure(job, program, ending)
+        raise conclude_failure(job, program, ending)
 
 
 def _require_report_or_approval(job: Job, program: Program, ending: Ending) -> None:
@@ -431,24 +490,6 @@ def _require_report_or_approval(job: Job, program: Program, ending: Ending) -> N
         last_words = keep_last_words(job.mask(ending.answer or ending.output), SHORT_BYTES_MAX).strip()
         question = f"{program.name} has ended without reporting whether the task is done."
         raise AskUser(f"{question} Its last words:\n{last_words}" if last_words else question, "no report")
-
-
-def _describe_failure(job: Job, program: Program, ending: Ending) -> FailTask:
-    if ending.model_error:  # another attempt would fail in the same way
-        retry = f"claudebench task retry {job.id} --agent AGENT:MODEL"
-        return FailTask(f"{program.name}: {job.mask(ending.model_error)} · To choose another model: {retry}")
-    reason = last_line(job.mask(ending.error or ending.output))
-    detail = f": {reason}" if reason else ""
-    return FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
-
-
-def _read_line(program: Program, assignment: Assignment, line: str, ending: Ending) -> list[OutputText]:
-    """Translate a line as `Program.read` does, and report the conversation's id if the line has a new one."""
-    known_conversation = ending.conversation
-    pieces = program.read(line, ending)
-    if assignment.on_conversation and ending.conversation != known_conversation:
-        assignment.on_conversation(ending.conversation)
-    return pieces
 
 
 def _task_variables(job: Job) -> dict[str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any
@@ -31,8 +32,10 @@ from claudebench.work.model import (
     keep_last_words,
     read_result,
 )
+from claudebench.work.programs.failure import OUTAGES, FailureKind
 from claudebench.work.programs.pool import wait_forever
-from claudebench.work.programs.program import Assignment, Unguarded
+from claudebench.work.programs.program import Assignment, CannotConfine, Unguarded
+from claudebench.work.programs.recovery import RunRecovery
 from claudebench.work.programs.runner import TaskInterrupted
 from claudebench.work.progress import ProgressKind
 from claudebench.work.runner.changed_files import reporting_changed_files
@@ -56,6 +59,9 @@ if TYPE_CHECKING:
 PREREQUISITES_MAX = 100
 CODE_BYTES = 4
 NOT_UNCHANGED = "The agent reports that the task needs no change, but its worktree has changes. Its reason:"
+STEP_BYTES_MAX = 150  # so that all steps fit into one comment
+ABANDONED = "My conversation about this task cannot be continued. My work is in the worktree. My last steps were:"
+_AGENT_FAILURES = OUTAGES | {FailureKind.USAGE_LIMIT, FailureKind.WRONG_MODEL}
 NO_HOOK = (
     "{} has worked on {}, but none of its hooks has reached this workspace, so the guard may not have checked it. "
     "Run `claudebench doctor`, then `claudebench resume`."
@@ -161,36 +167,58 @@ async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
 
 
 async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> tuple[Program, Ending]:
-    """Run a program of the pool. Try another one if it cannot work, for example because of a usage limit."""
+    """Run programs of the pool until a run counts. One that an outage has ended does not, for example."""
     job = attempt.job
     pool = attempt.programs.pool
+    recovery = RunRecovery(pool, job, attempt.emit)
+    is_interrupted = False
     while True:
         with pool.use(preferred=worktree.state.agent, chosen=job.task.agent or "") as program:
-            ending = await _run_program(attempt, worktree, program)
+            ending = await _run_program(attempt, worktree, program, is_interrupted=is_interrupted)
             if ending is None:
                 continue
-            should_retry = pool.record(program, job, ending)
-            if not should_retry:
-                return program, ending
-        if ending.answer and not ending.error:  # leave its last message for the agent that continues
-            text = fit(job.mask(ending.answer), SHORT_BYTES_MAX)
-            await attempt.programs.server.task.comment(
-                job.id, text, relayed=True, instance_id=split_agent(program.name).agent
-            )
+            needs_another_run = recovery.record(program, ending)
+        is_interrupted |= ending.activity.has_answered
+        may_provoke_outages = ending.failure_kind in OUTAGES and not needs_another_run and not ending.report.outcome
+        if may_provoke_outages or ending.failure_kind is FailureKind.CONVERSATION_UNUSABLE:
+            await _abandon_conversation(attempt, worktree, program, ending)
+        elif needs_another_run and ending.failure_kind is FailureKind.USAGE_LIMIT and ending.answer:
+            await _leave_comment(attempt, program, ending.answer)  # for the agent that continues
+        if not needs_another_run:
+            return program, ending
 
 
-async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Program) -> Ending | None:
-    """Run a program once in the worktree, and return how it ended.
+async def _abandon_conversation(attempt: CodingAttempt, worktree: Worktree, program: Program, ending: Ending) -> None:
+    """Make the task's next run begin a new conversation, which reads in a comment what this one has done."""
+    _save_conversation(worktree, "")
+    # A conversation that is refused as soon as it is resumed has taken its steps in an earlier run.
+    steps = list(ending.activity.last_steps) or [worktree.state.message]
+    if any(steps):
+        lines = [fit(attempt.job.mask(step), STEP_BYTES_MAX) for step in steps]
+        await _leave_comment(attempt, program, "\n".join([ABANDONED, *lines]))
 
-    Return None if the run does not count: the program is unguarded, or could not resume its conversation.
+
+async def _leave_comment(attempt: CodingAttempt, program: Program, text: str) -> None:
+    job = attempt.job
+    author = split_agent(program.name).agent
+    await attempt.programs.server.task.comment(
+        job.id, fit(job.mask(text), SHORT_BYTES_MAX), relayed=True, instance_id=author
+    )
+
+
+async def _run_program(
+    attempt: CodingAttempt, worktree: Worktree, program: Program, *, is_interrupted: bool
+) -> Ending | None:
+    """Run a program once in the worktree, and return how it ended, or None if it was paused before it started.
+
+    `is_interrupted` means that an earlier run of this round has begun the work.
     """
     job = attempt.job
     state = worktree.state
     briefing, task_json = await _read_task(attempt, state)
     task = briefing.task
-    previous_agent = state.agent
-    previous_conversation = state.conversation
-    conversation = state.conversation if is_same_agent(previous_agent, program.name) else ""
+    previous = copy(state)
+    conversation = state.conversation if is_same_agent(previous.agent, program.name) else ""
     rule = _describe_next_steps(attempt)
     style = await attempt.series.commit_style()
     if not conversation:
@@ -198,6 +226,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     # Without a prompt, an agent that the program starts gets all instructions from its hooks.
     code = secrets.token_hex(CODE_BYTES) if program.reads_prompt else ""
     await attempt.track_instructions("start", number=last_number(task), code=code)
+    briefing = briefing._replace(is_interrupted=is_interrupted)
     prompt = write_prompt(briefing, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     save_conversation = partial(_save_conversation, worktree)
@@ -218,10 +247,10 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
                     job, program, assignment, worktree.environment, [worktree.lock]
                 )
     except Unguarded as error:
-        if previous_agent:  # the task's own change is the likely cause, so other tasks can continue
+        # After an earlier run, the task's own change is the likely cause, so other tasks can continue.
+        if previous.agent and not isinstance(error, CannotConfine):
             raise FailTask(str(error)) from None
-        state.agent = ""
-        worktree.save_state()
+        _undo_run(worktree, previous)
         attempt.programs.pool.pause(program, str(error))
         return None
 
@@ -232,22 +261,21 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
         attempt.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), until=wait_forever)
         raise Paused("the queue is paused")
 
-    if ending.model_error:  # no model has read the prompt, so the earlier conversation is the one to resume
-        state.agent = previous_agent
-        _save_conversation(worktree, previous_conversation)
-        return ending
-
-    # A limit can stop an agent before it prints its conversation id. The earlier id is then still valid.
-    hit_limit = ending.limit_resets_at is not None or ending.is_over_budget
-    if ending.conversation or not hit_limit:
-        _save_conversation(worktree, ending.conversation)
+    if ending.failure_kind in _AGENT_FAILURES and not ending.activity.has_answered:
+        _undo_run(worktree, previous)
     # After any other end, the model may never have seen this run's instructions, so the next prompt repeats them.
-    if (ending.code == 0 and not hit_limit) or ending.report.outcome:
+    elif ended_normally or ending.report.outcome:
         progress = await attempt.track_instructions("end", number=last_number(task))
         state.instructions_read = progress.read
         worktree.save_state()
-    failed_to_resume = conversation and ending.code != 0 and not state.conversation
-    return None if failed_to_resume else ending
+    return ending
+
+
+def _undo_run(worktree: Worktree, previous: RoundState) -> None:
+    """Forget a run whose prompt no model has read. The earlier conversation is then the one to resume."""
+    worktree.state.begin_run(previous.agent, previous.conversation, has_preset=previous.has_preset)
+    worktree.state.instructions_read = previous.instructions_read
+    worktree.save_state()
 
 
 def _describe_next_steps(attempt: CodingAttempt) -> str:

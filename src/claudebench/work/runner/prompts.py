@@ -80,6 +80,7 @@ class TaskBriefing(NamedTuple):
     dependencies: Sequence[DependencySummary] = ()
     parent: ParentSummary | None = None
     feedback: Feedback | None = None
+    is_interrupted: bool = False  # an agent has begun this round, and could not finish it
 
 
 def describe_check(command: str, usual_s: float) -> str:
@@ -116,7 +117,7 @@ def write_prompt(
     if comments:
         sections.append("\n".join(["Comments and questions on the task, oldest first:", *comments]))
     sections.append(_describe_decision(change))
-    if not worktree.is_new or feedback or change.saved_branch:
+    if not worktree.is_new or briefing.is_interrupted or feedback or change.saved_branch:
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")
     if manifests := ", ".join(map(to_utf8, worktree.stale_manifests[:NAMES_MAX])):
         sections.append(f"The installed dependencies may be older than {manifests}. Install them before you test.")

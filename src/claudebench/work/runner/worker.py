@@ -26,6 +26,7 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.repository import Repository, open_repository
 from claudebench.work.model import LANDED, TaskResult, list_names
+from claudebench.work.programs.awake import keeping_awake
 from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramRunner
@@ -151,6 +152,7 @@ class ProgramWorker:
             follow_queue(self.loop, client, plan.min_concurrency, plan.max_concurrency),
             self.programs.pool.control(self.loop),
             follow_workspace(self.loop, client, self._view),
+            keeping_awake(lambda: bool(self.loop.running) or self.programs.pool.expects_recovery),
         ):
             await self.loop.run(until_empty=plan.until_empty)
 
@@ -165,10 +167,18 @@ class ProgramWorker:
     async def _execute(self, job: Job) -> TaskResult:
         try:
             return await self._run_attempt(job)
-        except Paused:
+        except Paused as pause:
+            if pause.delay_s and await self._is_last_task():  # the delay would let other tasks go first
+                pause.delay_s = 0
             if job.task.agent:  # until the server knows of the pause, it would hand this task out again
                 await self.programs.pool.publish()
             raise
+
+    async def _is_last_task(self) -> bool:
+        try:
+            return await self.loop.count_unfinished() == 1
+        except ClaudeBenchError:
+            return False
 
     async def _run_attempt(self, job: Job) -> TaskResult:
         return await self.reports.run(job, self.programs.run)

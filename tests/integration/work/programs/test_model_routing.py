@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 SCRIPT = """
 case $1 in
     --model=limited) echo '{"type": "result", "is_error": true, "result": "limit", "api_error_status": 429}';;
-    --model=wrong) echo '{"type": "result", "is_error": true, "result": "The model may not exist."}';;
+    --model=wrong) echo '{"type": "result", "is_error": true, "result": "No such model.", "api_error_status": 404}';;
     --model=done) echo '{"type": "result", "result": "It has 3 callers."}';;
     --model=wordy) printf '{"type": "result", "result": "%09000d. Which one?"}\\n' 0;;
     *) echo "$1";;
@@ -70,7 +70,7 @@ async def test_a_tasks_wrong_model_fails_only_that_task(shared: Server, asking: 
     *wrong, other = await work(shared, asking, [""], [*["claude:wrong"] * 6, ""])
 
     assert {(task["status"], task["attempts"]) for task in wrong} == {("failed", 1)}
-    assert "The model may not exist." in str(wrong[0]["error"])
+    assert "No such model." in str(wrong[0]["error"])
     assert other["status"] == "completed"
 
 

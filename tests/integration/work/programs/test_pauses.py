@@ -23,6 +23,7 @@ from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.errors import Unavailable
 from claudebench.testing import eventually
 from claudebench.work.programs import pool
+from claudebench.work.programs.failure import FailureKind, RunFailure
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Ending, Program
 
@@ -115,6 +116,10 @@ async def is_paused(api: AsyncClient) -> bool:
     return bool(await pauses(api)) and not (await api.call("task.count"))["inProgress"]
 
 
+def limited_until(resets_at: float) -> Ending:
+    return Ending(1, failure=RunFailure(FailureKind.USAGE_LIMIT, resets_at=resets_at))
+
+
 async def exit_code_in_text(_: str, job: Job) -> Ending:
     return Ending(code=int(job.text), output="no such model")
 
@@ -124,7 +129,7 @@ async def test_a_long_limit_costs_the_tasks_nothing(api: AsyncClient, clock: Wal
     end = clock.now + 25 * HOUR_S
 
     async def run(*_: object) -> Ending:
-        return Ending(1, limit_resets_at=clock.now + HOUR_S) if clock.now < end else Ending()
+        return limited_until(clock.now + HOUR_S) if clock.now < end else Ending()
 
     await create(api, "a", "b", "c")
     worker = PausingWorker(api, run)
@@ -144,7 +149,7 @@ async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: Wa
     """The task stays with the worker, and the paused program gets no other one."""
 
     async def run(name: str, _: Job) -> Ending:
-        return Ending(1, limit_resets_at=clock.now + HOUR_S) if name == "claude" else Ending()
+        return limited_until(clock.now + HOUR_S) if name == "claude" else Ending()
 
     await create(api, "a", "b")
     worker = PausingWorker(api, run, "claude codex")
@@ -164,7 +169,7 @@ async def test_an_unknown_reset_gives_growing_pauses(api: AsyncClient, clock: Wa
     programs = ProgramPool([program], api, lambda *_: None)
     for pause_s in (60, 120, 240, 480, 960, 1800, 1800):
         with programs.use():
-            assert all(programs.record(program, job, Ending(1, limit_resets_at=resets_at)) for _ in range(2))
+            assert all(programs.record(program, job, limited_until(resets_at)) for _ in range(2))
         clock.now += pause_s - 1
         with pytest.raises(Paused), programs.use():
             pass
@@ -172,10 +177,10 @@ async def test_an_unknown_reset_gives_growing_pauses(api: AsyncClient, clock: Wa
 
 
 async def test_a_long_probe_admits_the_others(api: AsyncClient, clock: WallClock) -> None:
-    """An agent that has worked for a minute is past its limit, so the other tasks do not wait for its end."""
+    """A command that has worked for a minute is past its limit, so the other tasks do not wait for its end."""
 
     async def run(*_: object) -> Ending:
-        return await asyncio.Future() if worker.events else Ending(1, limit_resets_at=clock.now + HOUR_S)
+        return await asyncio.Future() if worker.events else limited_until(clock.now + HOUR_S)
 
     await create(api, "a", "b", "c")
     worker = PausingWorker(api, run)
@@ -213,7 +218,7 @@ async def test_failures_at_once_open_a_circuit(
 
 
 async def test_retries_and_slow_failures_open_no_circuit(api: AsyncClient) -> None:
-    """The retries of bad tasks follow each other, and an agent that fails after minutes has worked."""
+    """The retries of bad tasks follow each other, and a command that fails after minutes has worked."""
     program = Program(["convert"])
     programs = ProgramPool([program], api, lambda *_: None)
     for attempt, seconds in [(2, 0)] * 10 + [(1, 100)] * 10:

@@ -18,6 +18,7 @@ from claudebench.agents.setup.server_link import ServerLink
 from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.errors import SettingsError
 from claudebench.work.presets.unattended import find_programs, require_guard, wrap_command
+from claudebench.work.programs.failure import FailureKind
 from claudebench.work.programs.program import Assignment, Ending, Program, Unguarded
 
 RESET = 2_000_000_000
@@ -61,6 +62,12 @@ def run(program: Program, *lines: Any, code: int = 0) -> Ending:
     ending.code, ending.output = code, "\n".join(piece.text for pieces in shown for piece in pieces)
     program.finish(ending, Assignment(make_task(), Path()))
     return ending
+
+
+def limit_reset(ending: Ending) -> float | None:
+    """Return when the usage limit that has ended a run resets, or None if it was no usage limit."""
+    failure = ending.failure
+    return failure.resets_at if failure and failure.kind is FailureKind.USAGE_LIMIT else None
 
 
 def test_the_installed_agents_are_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -217,7 +224,7 @@ def test_a_limit_is_recognised_by_fields(name: str, lines: list[Any], code: int,
     """A warning, a short wait and the words of an agent are no limit. An error is no success, even with exit code 0."""
     ending = run(preset(name), *lines)
 
-    assert (ending.code, ending.limit_resets_at) == (code, reset)
+    assert (ending.code, limit_reset(ending)) == (code, reset)
 
 
 def test_a_long_wait_ends_the_run() -> None:
@@ -227,7 +234,7 @@ def test_a_long_wait_ends_the_run() -> None:
 
     preset("claude").read(json.dumps(RETRY | {"retry_delay_ms": 3_600_000}), ending)
 
-    assert began + 3600 <= (ending.limit_resets_at or 0) <= time.time() + 3600
+    assert began + 3600 <= (limit_reset(ending) or 0) <= time.time() + 3600
 
 
 def test_only_the_last_turn_of_codex_counts(home: Path) -> None:
@@ -242,8 +249,8 @@ def test_only_the_last_turn_of_codex_counts(home: Path) -> None:
         lines = "\n".join(json.dumps({"payload": each}) for each in payloads)
         write(home / ".codex/sessions/2026/12/26/rollout-2026-12-26T02-00-00-a-1.jsonl", lines)
 
-        assert run(preset("codex"), {"type": "thread.started", "thread_id": "a-1"}, code=1).limit_resets_at == reset
-        assert run(wrap_command(["codex", "exec"]), "session id: a-1", code=1).limit_resets_at == reset
+        assert limit_reset(run(preset("codex"), {"type": "thread.started", "thread_id": "a-1"}, code=1)) == reset
+        assert limit_reset(run(wrap_command(["codex", "exec"]), "session id: a-1", code=1)) == reset
 
 
 @for_each_row("name", KNOWN_AGENTS)

@@ -72,6 +72,11 @@ function reportRetry(sessionID, waitMs) {
   if (VARIABLES.CLAUDEBENCH_TASK) console.error(JSON.stringify({ type: "claudebench.retry", sessionID, waitMs }))
 }
 
+// Nor does it print the start of a turn or of a tool call. A worker needs them to tell a long call from a stall.
+function reportActivity(type, fields) {
+  if (process.env.CLAUDEBENCH_REPORT_ACTIVITY) console.error(JSON.stringify({ type: `claudebench.${type}`, ...fields }))
+}
+
 // Returns the state and the handlers that both OpenCode versions use for the sessions in one directory.
 // `closeDialog` answers a permission dialog.
 function connect(directory, closeDialog) {
@@ -107,6 +112,7 @@ function connect(directory, closeDialog) {
 
   // Lets the guard decide on a tool call. Returns the changed parameters, or throws the reason for a denial.
   async function beforeTool(session, id, tool, input, ownId = session) {
+    if (!parents.has(session)) reportActivity("call", { callID: id })
     // A request to our MCP server names only its session, so the server must find the call by that id.
     const call = { tool_name: tool, tool_input: input, tool_use_id: tool.startsWith("claudebench_") ? ownId : id }
     const reply = await hold("PreToolUse", session, call, APPROVAL_WAIT_S).catch((error) => {
@@ -139,6 +145,7 @@ function connect(directory, closeDialog) {
   async function beginTurn(session, prompt) {
     const source = starts.get(session) ?? "resume" // a session of an earlier process
     starts.set(session, "")
+    if (!parents.has(session)) reportActivity("turn", { sessionID: session, isRunning: true })
     if (parents.has(session)) await report("SubagentStart", session)
     const start = source && !parents.has(session) ? await report("SessionStart", session, { source }) : {}
     const submitted = await report("UserPromptSubmit", session, { prompt })
@@ -160,6 +167,8 @@ function connect(directory, closeDialog) {
     for (const wait of waits) if (wait.session === session) wait.controller.abort()
     const requests = turns.get(session) ?? [] // again, because the server may have been away
     turns.delete(session)
+    // A Stop hook can continue the turn.
+    if (name !== "Stop" && !parents.has(session)) reportActivity("turn", { isRunning: false })
     return report(parents.has(session) ? "SubagentStop" : name, session, { ...fields, claudebench_usage: { requests } })
   }
 

@@ -1,4 +1,4 @@
-"""Runs Codex in a worker. Its output has no error codes, so usage limits are detected in its transcript."""
+"""Runs Codex in a worker. Its output has no error codes, so the kind of a failure is read from its transcript."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import json
 import os
 import re
 from contextlib import suppress
+from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import tomli
 
@@ -19,10 +20,12 @@ from claudebench.client.worker.job import OutputText
 from claudebench.work.presets.preset import Json, Preset, describe_call
 from claudebench.work.presets.sandbox.needs import SERVER_VARIABLES
 from claudebench.work.presets.sandbox.storage import create_conversation_folder
+from claudebench.work.programs.failure import FailureKind, RunFailure, classify_status
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from claudebench.work.programs.activity import AgentActivity
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
 SANDBOX = "--sandbox=workspace-write --config=sandbox_workspace_write.network_access=true"
@@ -32,12 +35,27 @@ MENTIONS_MAX = 500
 USED_UP = 100  # percent
 _MENTION = re.compile(r"\$([\w:-]{1,100})", re.ASCII)
 _SESSION = re.compile(r"(?m)^session id: ([\w-]+)$")  # without --json
+_KIND_BY_CAUSE = {
+    "bad_request": FailureKind.CONVERSATION_UNUSABLE,
+    "context_window_exceeded": FailureKind.CONVERSATION_UNUSABLE,
+    "unauthorized": FailureKind.LOGIN_REFUSED,
+    "model_not_found": FailureKind.WRONG_MODEL,
+    "rate_limit_exceeded": FailureKind.USAGE_LIMIT,
+    "usage_limit_exceeded": FailureKind.USAGE_LIMIT,
+    "api_key_spend_limit_exceeded": FailureKind.USAGE_LIMIT,
+    "organization_spend_limit_exceeded": FailureKind.USAGE_LIMIT,
+    "project_spend_limit_exceeded": FailureKind.USAGE_LIMIT,
+    "internal_server_error": FailureKind.UNREACHABLE,
+    "server_overloaded": FailureKind.UNREACHABLE,
+}
+"""By the values of `codex_error_info` that have no HTTP status."""
 
 
 class CodexPreset(Preset):
     """Runs `codex exec`, and reads its JSON events and its transcript."""
 
     usual_options = f"exec --json --skip-git-repo-check --config=approval_policy=never {HOOKS_ON} {HOOKS_TRUSTED}"
+    login_arguments = "login"
     switches = r"(-c|--config)[= ]\S*(hooks|mcp_servers\.claudebench)|--disable[= ]\S*hooks|--ignore-user-config"
 
     def options(self, program: str) -> list[str]:
@@ -75,12 +93,14 @@ class CodexPreset(Preset):
 
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
+        _follow_activity(event, ending.activity)
         match event["type"], event.get("item", {}):
             case "thread.started", _:
                 ending.conversation = event["thread_id"]
             case "turn.failed", _:
-                ending.error = event["error"]["message"]
-                yield OutputText("log", ending.error)
+                ending.failure = RunFailure(FailureKind.TASK, event["error"]["message"])
+            case "error", _:  # a retry, or the error that `turn.failed` repeats
+                yield OutputText("log", event["message"])
             case "item.completed", {"type": "agent_message", "text": str(text)}:
                 ending.answer = text
                 yield OutputText("message", text)
@@ -92,24 +112,61 @@ class CodexPreset(Preset):
                 yield describe_call("edit", " ".join(change["path"] for change in item["changes"]))
 
     def finish(self, ending: Ending, assignment: Assignment) -> None:
-        """After a failed run, read from the transcript whether a usage limit caused it, and when the limit resets."""
+        """After a failed run, read from the transcript what has caused it, and when a usage limit resets."""
         thread = ending.conversation or next(iter(_SESSION.findall(ending.output)), "")
         if not thread or not ending.code:
             return
         reset = 0.0
+        cause = None
         for line in _read_transcript(thread, assignment):
             with suppress(ValueError, LookupError, TypeError):
                 match json.loads(line)["payload"]:
                     case {"type": "task_started"}:  # what precedes it belongs to an earlier run
-                        ending.limit_resets_at = None
+                        cause = None
                         reset = 0
                     case {"type": "token_count", "rate_limits": dict(limits)}:
                         windows = filter(None, (limits["primary"], limits["secondary"]))
                         exhausted = [window for window in windows if window["used_percent"] >= USED_UP]
                         reset = max((window["resets_at"] or 0 for window in exhausted), default=0)
-                    case {"type": "task_complete", "error": {"codex_error_info": cause}}:
-                        is_limit = re.search(r"(usage|rate)_limit|'http_status_code': 429", str(cause))
-                        ending.limit_resets_at = reset if is_limit else None
+                    case {"type": "task_complete", "error": error}:
+                        cause = error["codex_error_info"]
+        if cause:
+            message = ending.failure.message if ending.failure else ""
+            ending.failure = RunFailure(_classify(cause), message, reset)
+
+
+def _follow_activity(event: Json, activity: AgentActivity) -> None:
+    match event["type"], event.get("item", {}):
+        case "turn.started", _:
+            activity.is_in_turn = True
+        case "turn.completed" | "turn.failed", _:
+            activity.is_in_turn = False
+            activity.has_open_request = False
+            activity.open_calls.clear()  # such as a development server
+        case "error", _:
+            activity.has_open_request = True
+        case _, {"type": "error"}:  # a warning of the client
+            pass
+        case _, {"type": "todo_list"}:  # it stays open for the whole turn
+            activity.record_output()
+        case "item.started", {"id": call_id}:
+            activity.open_call(call_id)
+        case "item.completed", {"id": call_id} if call_id in activity.open_calls:
+            activity.close_call(call_id)
+        case "item.completed", _:
+            activity.record_output()
+
+
+def _classify(cause: Any) -> FailureKind:
+    """Return the kind of a `codex_error_info`. That is a name, or an object that has a name as its only key."""
+    if not isinstance(cause, dict):
+        return _KIND_BY_CAUSE.get(str(cause), FailureKind.TASK)
+    match list(cause.values()):
+        case [{"http_status_code": int(status)}] if status >= HTTPStatus.BAD_REQUEST:
+            return classify_status(status)
+        case [{"http_status_code": _}]:  # the connection has failed, or has broken during the response
+            return FailureKind.UNREACHABLE
+    return FailureKind.TASK
 
 
 def _read_config() -> Json:

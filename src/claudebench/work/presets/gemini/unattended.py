@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import re
 import time
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from claudebench.agents.protocol.arguments import fill_arguments
 from claudebench.client.worker.job import OutputText
-from claudebench.work.presets.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call
+from claudebench.work.presets.preset import Json, Preset, describe_call
+from claudebench.work.programs.failure import FailureKind, RunFailure, classify_status
 from claudebench.work.programs.program import Launch
 
 if TYPE_CHECKING:
@@ -19,7 +21,12 @@ if TYPE_CHECKING:
     from claudebench.work.programs.program import Assignment, Ending
 
 ESCAPED = "\n\n(A backslash was put before each at sign in this text. It is not part of the text: never copy it.)"
-_DELAY = re.compile(r"(?m)^\s*retryDelayMs: (\d+)")  # a field of the error that it prints
+NO_LOGIN = 41  # an exit code
+EXIT_CODES = 256
+# It prints the error with which it has given up as a JavaScript object. These are fields of that object.
+_DELAY = re.compile(r"(?m)^\s*retryDelayMs: (\d+)")
+_NOT_FOUND = re.compile(r"(?m)^\s*code: 404\b")
+_INVALID_KEY = re.compile(r"reason\W+API_KEY_INVALID")  # Google refuses a wrong key with the status 400
 
 
 class GeminiPreset(Preset):
@@ -27,6 +34,7 @@ class GeminiPreset(Preset):
 
     usual_options = "--output-format=stream-json --approval-mode=yolo --skip-trust"
     resume_option = "--resume"
+    login_arguments = "(then /auth)"
 
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
         return super().launch(command, assignment._replace(prompt=_escape(assignment.prompt)))
@@ -47,28 +55,52 @@ class GeminiPreset(Preset):
         The model's text arrives in pieces, which collect in `ending.answer`. A tool call shows and clears them, so only
         the text after the last call remains as the answer.
         """
+        activity = ending.activity
         match event:
             case {"type": "init"}:
                 ending.conversation = event["session_id"]
+            case {"type": "message", "role": "user"}:
+                activity.is_in_turn = True
             case {"type": "message", "role": "assistant"}:  # a piece of any length
+                activity.record_output()
                 ending.answer += event["content"]
+            case {"type": "tool_result"}:
+                activity.close_call(event["tool_id"])
             case {"type": "tool_use"}:
+                activity.open_call(event.get("tool_id", ""))
                 yield OutputText("message", ending.answer)
                 ending.answer = ""
                 yield describe_call(event["tool_name"], event["parameters"])
             case {"type": "error"}:
                 yield OutputText("log", str(event["message"]))
             case {"type": "result"}:
-                if event["status"] != "success":
-                    ending.error = event.get("error", {}).get("message", "the model has given no answer")
+                activity.is_in_turn = False
                 yield OutputText("message", ending.answer)
-                yield OutputText("log", ending.error)
+                if event["status"] != "success":
+                    error = event.get("error", {})
+                    # A failed request is a plain `Error`. If it has got a response, `finish` reads the status.
+                    kind = FailureKind.UNREACHABLE if error.get("type") == "Error" else FailureKind.TASK
+                    ending.failure = RunFailure(kind, error.get("message", "the model has given no answer"))
+                    yield OutputText("log", ending.failure.message)
 
     def finish(self, ending: Ending, assignment: Assignment) -> None:  # noqa: ARG002
-        """If a rate limit ended the run, record when it resets, or 0 if that is unknown."""
-        if ending.code == TOO_MANY_REQUESTS % 256:  # the exit code is the low byte of the HTTP status
+        """Read the kind of a failure from the exit code, and from the error that the client has printed."""
+        if kind := _classify(ending.code, ending.output):
             delays = _DELAY.findall(ending.output)
-            ending.limit_resets_at = time.time() + int(delays[-1]) / 1000 if delays else 0
+            resets_at = time.time() + int(delays[-1]) / 1000 if delays else 0
+            ending.failure = RunFailure(kind, ending.failure.message if ending.failure else "", resets_at)
+
+
+def _classify(code: int, output: str) -> FailureKind | None:
+    status = code + EXIT_CODES  # the exit code is the low byte of the HTTP status
+    has_invalid_key = status == HTTPStatus.BAD_REQUEST and _INVALID_KEY.search(output)
+    if code == NO_LOGIN or has_invalid_key:
+        return FailureKind.LOGIN_REFUSED
+    if status >= HTTPStatus.BAD_REQUEST:
+        return classify_status(status)
+    if code == 1 and _NOT_FOUND.search(output):
+        return FailureKind.WRONG_MODEL
+    return None
 
 
 def _escape(text: str) -> str:

@@ -22,6 +22,7 @@ from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.model import TaskStage
 from claudebench.work.programs.budgets import WorkerBudgets
+from claudebench.work.programs.failure import FailureKind
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Assignment, Unguarded, last_line
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, TaskInterrupted
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.worker.job import Job
-    from claudebench.work.programs.program import Program
+    from claudebench.work.programs.program import Ending, Program
     from claudebench.work.worktrees.directory import WorktreeDirectory
     from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -206,13 +207,23 @@ async def _run_program(
         return HelpEnding(error.reason)
     except (AskUser, Paused):
         return HelpEnding("a budget is used up")
-    if ending.is_over_budget:
-        return HelpEnding("its budget is used up")
-    if ending.limit_resets_at is not None:
-        return HelpEnding("it has reached its usage limit")
+    if obstacle := _describe_obstacle(program, ending):
+        return HelpEnding(obstacle)
     summary = ending.report.summary
-    description = last_line(ending.error or summary or ending.output) or f"it exited with {ending.code}"
-    return HelpEnding(description, last_message=ending.answer or summary or ending.output)
+    description = ending.failure.describe(job.mask) if ending.failure else last_line(summary or ending.output)
+    last_message = ending.answer or summary or ending.output
+    return HelpEnding(description or f"it exited with {ending.code}", last_message=last_message)
+
+
+def _describe_obstacle(program: Program, ending: Ending) -> str:
+    """Return why an agent was not allowed to finish, or ''."""
+    if ending.is_over_budget:
+        return "its budget is used up"
+    if ending.failure_kind is FailureKind.USAGE_LIMIT:
+        return "it has reached its usage limit"
+    if ending.failure_kind is FailureKind.LOGIN_REFUSED:
+        return f"its login is refused; type: {program.login_command}"
+    return ""
 
 
 def _parse_answer(answer: bytes | None, ending: str) -> ProjectCommands:
