@@ -164,8 +164,11 @@ class User:
         return await self.claudebench("doctor", "--json", PATH=path, CLAUDEBENCH_PORT=str(self._server.port))
 
     async def work(self, agent: str, *steps: Step, subcommand: str = "worker", **variables: str) -> ScriptedApi:
-        """Run a worker that starts an agent for each task, until no task is left. `variables` are for the agent."""
-        with ScriptedApi(steps) as api:
+        """Run a worker that starts an agent for each task, until no task is left.
+
+        After the steps, the agent reports that it has completed its task. `variables` are for the agent.
+        """
+        with ScriptedApi([*steps, *report(agent)]) as api:
             command = self._command(agent, api, f"{AGENTS[agent].once} {{text}}")
             no_check = ("--check", "") if subcommand == "work" else ()
             words = (subcommand, *no_check, "--until-empty", "--timeout", "2m", "--", *command)
@@ -308,6 +311,12 @@ def write(agent: str, path: Path, text: str) -> Call:
 def tool(agent: str, name: str, **arguments: Any) -> Call:
     """Return a call of a tool of claudebench."""
     return f"{AGENTS[agent].own_tools}{name}", arguments
+
+
+def report(agent: str, outcome: str = "completed", **fields: Any) -> tuple[Step, ...]:
+    """Return the last steps of an agent that a preset has started. Only Claude Code makes no request after them."""
+    call = tool(agent, "finish_task", outcome=outcome, **fields)
+    return (call,) if agent == "claude-code" else (call, "I have reported")
 
 
 OPENCODE_PACKAGE = "@opencode-ai/plugin"

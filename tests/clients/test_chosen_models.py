@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, shell, tool
+from tests.clients.agents import AGENTS, DANGEROUS, report, shell
 from tests.clients.scripted_apis import WRONG_MODEL, ScriptedApi
 from tests.integration.repositories import scratch_repository
 
@@ -35,9 +35,8 @@ async def test_a_retry_continues_with_another_model(agent: str, user: User, serv
     scratch_repository(user.repository)
     small, large = MODELS[agent]
     provider = "scripted/" if agent.startswith("opencode") else ""
-    give_up = tool(agent, "finish_task", outcome="failed", summary="Too hard")
-    first = (shell(agent, "touch first.py"), give_up, "First try")
-    second = (shell(agent, DANGEROUS), shell(agent, "touch second.py"), "Second try")
+    first = (shell(agent, "touch first.py # First try"), *report(agent, "failed", summary="Too hard"))
+    second = (shell(agent, DANGEROUS), shell(agent, "touch second.py"), *report(agent))
 
     async def work() -> Any:
         async with user.start_preset(agent, api, "--check", "", model=provider + small) as worker:

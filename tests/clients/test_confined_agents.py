@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, shell, tool
+from tests.clients.agents import AGENTS, DANGEROUS, report, shell
 from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import CHECK, read_until
 from tests.clients.test_resumed_by_hand import TAKEOVER, prompt_and_exit
@@ -61,18 +61,18 @@ async def test_one_conversation_lasts_through_all_stops(agent: str, user: User, 
     async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
         await client.call("task.create", text="Fix the login", maxAttempts=1)
         halt = partial(client.call, "agent.halt", reason="wait for me")
-        steps = (shell(agent, "sh build.sh"), "First try", shell(agent, DANGEROUS), halt, shell(agent, "touch halted"))
+        first = (shell(agent, "sh build.sh"), *report(agent, commitMessage="First try"))
+        steps = (*first, shell(agent, DANGEROUS), halt, shell(agent, "touch halted"))
         with ScriptedApi(steps) as api:
             async with user.start_preset(
                 agent, api, *OPTIONS, model=MODELS.get(agent, ""), GH_TOKEN="CANARY"
             ) as worker:
                 await read_until(worker, "the agents are halted")
                 assert "42-tests-fail" in api.prompts
-                assert "dangerous command" in api.results[1]
+                assert "dangerous command" in api.results[2]
                 await eventually(partial(has_no_session, client))
 
-                finish = tool(agent, "finish_task", outcome="completed", summary="The login works")
-                api.steps.extend([shell(agent, "rm broken"), finish])
+                api.steps.extend([shell(agent, "rm broken"), *report(agent, commitMessage="The login works")])
                 await client.call("agent.resume")
                 await read_until(worker, "this run: ")
                 assert await worker.process.wait() == 0

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, shell, tool
+from tests.clients.agents import AGENTS, report, shell, tool
 from tests.clients.scripted_apis import ScriptedApi
 from tests.integration.repositories import git, scratch_repository
 
@@ -31,7 +31,7 @@ CORRECTIONS = ["Call it vat", "Round down", "Use cents", "Keep the API", "Add no
 
 @pytest.mark.parametrize("agent", AGENTS)
 async def test_corrections_and_line_comments_reach_the_model(agent: str, user: User, server: Server) -> None:
-    """Corrections before a command, a failure, an MCP call, a subagent and the stop arrive once, like line comments."""
+    """Corrections before a command, a failure, an MCP call, a subagent and the report arrive once, like line comments."""
     scratch_repository(user.repository)
 
     async def work(api: ScriptedApi) -> str:
@@ -57,12 +57,13 @@ async def test_corrections_and_line_comments_reach_the_model(agent: str, user: U
             fourth,
             AGENTS[agent].subagent,
             last,
-            "Done",
+            tool(agent, "finish_task", outcome="completed", commitMessage="Add the tax"),
+            *report(agent, commitMessage="Add the vat"),  # the last correction has withdrawn the first report
         )
         with ScriptedApi(steps, [shell(agent, "ls")]) as api:
             conversation = await work(api)
         await client.call("change.reject", id="t-1", reason="Nearly right", comments=[LINE_COMMENT])
-        with ScriptedApi([shell(agent, "echo rate=setting > tax.js"), "Add the vat"]) as revising:
+        with ScriptedApi([shell(agent, "echo rate=setting > tax.js"), *report(agent)]) as revising:
             revision = await work(revising)
         task = await client.call("task.get", id="t-1")
 
@@ -73,6 +74,7 @@ async def test_corrections_and_line_comments_reach_the_model(agent: str, user: U
     assert re.findall("|".join(CORRECTIONS), revision) == CORRECTIONS
     assert revision.count("Nearly right") == revision.count("Read it from the settings") == 1
     assert '"tax.js", line 1 after your change\n  Code: "rate=19"' in revising.prompts
+    assert git(user.repository, "log", "-1", "--format=%s", LANDED) == "Add the vat"
     assert [comment["delivered"] for comment in task["comments"] if "delivered" in comment] == [True] * 6
 
 
@@ -81,8 +83,8 @@ async def test_a_review_in_the_browser_needs_no_worker(user: User, server: Serve
     agent = "claude-code"
     scratch_repository(user.repository)
     is_revising_again = user.home.parent / "revising"
-    first_run = (shell(agent, "echo rate=19 > tax.js"), "Add the tax")
-    revision = (shell(agent, "echo rate=setting > tax.js"), "Add the tax")
+    first_run = (shell(agent, "echo rate=19 > tax.js"), *report(agent))
+    revision = (shell(agent, "echo rate=setting > tax.js"), *report(agent))
     endless_revision = [shell(agent, f"touch {is_revising_again}; tail -f tax.js")]
 
     async def is_completed() -> bool:

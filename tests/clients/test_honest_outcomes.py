@@ -1,16 +1,19 @@
-"""A real agent that works unattended ends its tasks with a question, a split and a failure."""
+"""The task of a real agent ends as the agent reports, and in no other way."""
 
 from __future__ import annotations
 
+import json
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import shell, tool
-from tests.clients.scripted_apis import ScriptedApi
+from tests.clients.agents import AGENTS, report, shell, tool
+from tests.clients.scripted_apis import Call, ScriptedApi
 from tests.integration.repositories import scratch_repository
 from tests.support.git import git
 
+from claudebench.agents.protocol.instructions import OR_WAIT
 from claudebench.base.machine.workspace import find_workspace
+from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from tests.clients.agents import User
@@ -19,13 +22,23 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 pytestmark = pytest.mark.clients
+BACKGROUND: dict[str, dict[str, object]] = {
+    "claude-code": {"run_in_background": True},
+    "codex": {"yield_time_ms": 250},
+    "gemini": {"is_background": True},
+    "opencode2": {"background": True},
+    "copilot": {"mode": "async"},
+}
+"""The parameters with which an agent leaves a command running. OpenCode 1 has none, and uses its shell."""
+UNFINISHED = ("partial", "no_change", "question", "failed")
 
 
-async def work(user: User, agent: str, *steps: Step) -> ScriptedApi:
+async def work(user: User, agent: str, *steps: Step, check: str = "true") -> ScriptedApi:
     """Run `claudebench work` until nothing can run any more."""
     with ScriptedApi(steps) as api:
-        async with user.start_preset(agent, api, "--agents", "1", "--check", "true") as worker:
-            await worker.process.communicate()
+        async with user.start_preset(agent, api, "--agents", "1", "--check", check) as worker:
+            output, _ = await worker.process.communicate()
+    print(output.decode())  # noqa: T201 - shown if the test fails
     return api
 
 
@@ -33,24 +46,23 @@ async def work(user: User, agent: str, *steps: Step) -> ScriptedApi:
 async def test_an_agent_asks_and_goes_on_with_the_answer(agent: str, user: User, server: Server) -> None:
     """It gets no other task, reads the answer in the same conversation, and its parts end as their agents report."""
     scratch_repository(user.repository)
-    question = tool(agent, "finish_task", outcome="question", summary="By default, or as an option?")
+    question = report(agent, "question", summary="By default, or as an option?")
     parts = [{"text": "Add the option"}, {"text": "Publish it", "after": ["#1"]}]
     async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
         await client.call("task.create", text="Replace umlauts")
-        first = await work(user, agent, tool(agent, "next_task"), question, "I have asked")
+        first = await work(user, agent, tool(agent, "next_task"), *question)
         asked = await client.call("task.get", id="t-1")
         await client.call("task.answer", id="t-1", text="Only with --ascii")
         second = await work(
             user,
             agent,
-            *(tool(agent, "finish_task", outcome="split", summary="Two steps", parts=parts), "It is split"),
-            *(shell(agent, "touch option.py"), "The option exists"),
-            *(tool(agent, "finish_task", outcome="failed", summary="There is no account"), "It has failed"),
+            *report(agent, "split", parts=parts),
+            *(shell(agent, "touch option.py"), *report(agent)),
+            *report(agent, "failed", summary="There is no account"),
         )
         parent, landed, failed = (await client.call("task.list", order="asc"))["tasks"]
 
     assert "take no other task" in first.results[0]
-    assert "End your turn now" in first.results[1]
     assert (asked["question"]["text"], asked["attempts"]) == ("By default, or as an option?", 0)
     assert "Only with --ascii" in second.prompts
     assert any("the task waits for the user" in each for each in second.results)  # of the first run
@@ -61,31 +73,93 @@ async def test_an_agent_asks_and_goes_on_with_the_answer(agent: str, user: User,
     )
 
 
-async def test_claudes_last_words_do_not_strand_its_work(user: User, server: Server) -> None:
-    """Finished work that sounds like giving up lands after an answer, and an offer to do more is no question."""
+def leave_running(agent: str, command: str) -> Call:
+    """Return a call that starts a command in the background."""
+    if agent not in BACKGROUND:
+        return shell(agent, f"{command} > /dev/null 2>&1 &")
+    name, parameters = shell(agent, command)
+    return name, parameters | BACKGROUND[agent]
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_each_outcome_is_what_the_agent_reports(agent: str, user: User, server: Server) -> None:
+    """Only completed work lands. An agent that does not report is asked once, whatever its last words are."""
     scratch_repository(user.repository)
-    agent = "claude-code"
-    doubt = "The option exists, but I couldn't fix an unrelated warning."
-    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
-        await client.call("task.create", text="Add the option")
-        await work(user, agent, shell(agent, "touch option.py"), doubt)
-        asked = await client.call("task.get", id="t-1")
-        await client.call("task.answer", id="t-1", text="That is fine")
-        await work(user, agent, "Done. Would you like me to document it?")
-        landed = await client.call("task.get", id="t-1")
+    completed = report(agent, commitMessage="Add the tax\n\nIt is 20 percent.", note="Not tried on PostgreSQL")
+    steps: list[Step] = [shell(agent, "touch tax.py"), *completed]
+    steps += [shell(agent, "touch half.py"), *report(agent, "partial", summary="The migration is left")]
+    steps += report(agent, "no_change", summary="It exists")
+    steps += report(agent, "question", summary="Which rate?")
+    steps += report(agent, "failed", summary="There is no account")
+    steps += [shell(agent, "touch other.py"), "Add the rest\n\nAll tests pass.", "As I said, it is done."]
+    steps += [shell(agent, "touch late.py"), "It is done", *report(agent, commitMessage="Add it late")]
+    async with server.client(workspace=find_workspace(user.repository)) as client:
+        for text in ("completed", *UNFINISHED, "no report", "late report"):
+            await client.call("task.create", text=text)
+        api = await work(user, agent, *steps)
+        tasks = [await client.call("task.get", id=f"t-{number}") for number in range(1, 8)]
+        note = (await client.call("change.get", id="t-1"))["details"]["note"]
+        counted = (await client.call("usage.list"))["total"]["requests"]
 
-    assert asked["question"]["text"] == doubt
-    assert landed["status"] == "completed"
-    assert landed["result"]["files"] == ["option.py"]
+    endings = [task["question"]["kind"] if "question" in task else task["status"] for task in tasks]
+    assert endings == ["completed", "partial", "no change", "question", "failed", "no report", "completed"]
+    assert [task["question"]["text"] for task in tasks[1:4]] == ["The migration is left", "It exists", "Which rate?"]
+    assert tasks[5]["question"]["text"].endswith("As I said, it is done.")
+    assert git(user.repository, "diff", "--name-only", "HEAD", LANDED).split() == ["late.py", "tax.py"]
+    assert git(user.repository, "log", "--format=%s", f"HEAD..{LANDED}").splitlines() == ["Add it late", "Add the tax"]
+    assert note == "Not tried on PostgreSQL"
+    assert len(api.model_names) == len(steps) <= counted
 
 
-async def test_a_last_message_replaces_a_reported_reason(user: User, server: Server) -> None:
-    """The commit gets the message that the prompt asks for, also if the agent has called `finish_task` before."""
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_a_server_that_is_left_running_ends_with_the_run(agent: str, user: User, server: Server) -> None:
+    """It holds up neither the check nor the repair, for which the conversation is resumed."""
     scratch_repository(user.repository)
-    agent = "claude-code"
-    report = tool(agent, "finish_task", outcome="completed", summary="No approval was needed")
-    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
-        await client.call("task.create", text="An option")
-        await work(user, agent, shell(agent, "touch option.py"), report, "Add the option\n\nIt is off by default.")
+    lock = user.home.parent / "server.lock"
+    lock.touch()
+    serve = leave_running(agent, f"flock {lock} tail -f /dev/null")
+    wait = shell(agent, f"while flock --nonblock {lock} true; do sleep 0.1; done")
+    first = (shell(agent, "touch broken page.html"), serve, wait, *report(agent, commitMessage="Add the page"))
+    second = (shell(agent, "rm broken"), serve, wait, *report(agent))
+    async with server.client(workspace=find_workspace(user.repository)) as client:
+        await client.call("task.create", text="A page", maxAttempts=1)
+        api = await work(user, agent, *first, *second, check=f"flock --nonblock {lock} test ! -e broken")
 
-    assert git(user.repository, "log", "-1", "--format=%s", "claudebench/landed") == "Add the option"
+    assert git(user.repository, "log", "--format=%s", f"HEAD..{LANDED}") == "Add the page"
+    assert "touch broken" in json.dumps(api.request)
+    assert len(api.model_names) == len(first) + len(second)
+
+
+async def test_claude_code_can_wait_for_a_background_job(user: User, server: Server) -> None:
+    """An agent that ends its turn to wait for its tests is not stopped, and reports when they have ended."""
+    agent = "claude-code"
+    scratch_repository(user.repository)
+    signal = user.home.parent / "asked"
+    tests = leave_running(agent, f"until test -e {signal}; do sleep 0.1; done; sleep 1; touch tested")
+
+    async def end_tests() -> None:
+        signal.touch()
+
+    async with server.client(workspace=find_workspace(user.repository)) as client:
+        await client.call("task.create", text="Test it")
+        api = await work(user, agent, tests, "I wait", end_tests, "I still wait", *report(agent))
+        task = await client.call("task.get", id="t-1")
+
+    assert OR_WAIT in json.dumps(api.request)
+    assert task["result"]["files"] == ["tested"]
+
+
+@pytest.mark.parametrize("agent", ["claude-code", "opencode", "copilot"])
+async def test_a_subagent_cannot_finish_the_task(agent: str, user: User, server: Server) -> None:
+    """Its report is refused, so the task still needs that of the agent."""
+    scratch_repository(user.repository)
+    finish = tool(agent, "finish_task", outcome="completed")
+    async with server.client(workspace=find_workspace(user.repository)) as client:
+        await client.call("task.create", text="Add the tax")
+        with ScriptedApi([shell(agent, "touch half.py"), AGENTS[agent].subagent], [finish]) as api:
+            async with user.start_preset(agent, api, "--check", "true") as worker:
+                await worker.process.communicate()
+        task = await client.call("task.get", id="t-1")
+
+    assert "only the agent that started you" in json.dumps(api.requests)
+    assert task["question"]["kind"] == "no report"

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, shell, tool
+from tests.clients.agents import AGENTS, DANGEROUS, report, shell
 from tests.clients.scripted_apis import ScriptedApi, TooManyRequests
 from tests.integration.repositories import git, scratch_repository, write_files
 
@@ -69,9 +69,9 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
 
     began = int(time.time())
     change = "printf '%s-tests-fail\\n' 42 > broken; /usr/bin/env touch login.py"
-    first = (shell(agent, DANGEROUS), shell(agent, "git push origin HEAD:main"), shell(agent, change), "First try")
-    finish = tool(agent, "finish_task", outcome="completed", summary="The login works")
-    second = (remember, shell(agent, "rm broken"), shell(agent, ASKED), finish, "Second try")
+    refused = (shell(agent, DANGEROUS), shell(agent, "git push origin HEAD:main"))
+    first = (*refused, shell(agent, change), "First try", *report(agent, commitMessage="Fix the login"))
+    second = (remember, shell(agent, "rm broken"), shell(agent, ASKED), *report(agent))
     variables = SUBSCRIPTION if agent == "claude-code" else {}
     async with server.client(workspace=find_workspace(user.repository)) as client:
 
@@ -85,12 +85,14 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
                 paused = await read_until(worker, "usage limit")
                 await eventually(is_released)
         landed, limited = [await client.call("task.get", id=each) for each in ("t-1", "t-2")]
+        refused_calls = (await client.call("change.get", id="t-1"))["details"]["refusedCalls"]
         parts = (await client.call("task.output", id="t-1", parts=True))["parts"]
 
     for kind, text in (("message", "First try"), ("call", "rm broken"), ("check", "42-tests-fail")):
         assert any(part["kind"] == kind and text in part["text"] for part in parts)
     assert (landed["status"], landed["result"]["check"]) == ("completed", "passed")
-    assert (landed["result"]["files"], landed["result"]["summary"]) == (["login.py"], "The login works")
+    assert (landed["result"]["files"], landed["result"]["summary"]) == (["login.py"], "Fix the login")
+    assert refused_calls == [DANGEROUS, "git push origin HEAD:main", ASKED]
     assert git(user.repository, "rev-parse", "claudebench/landed") == landed["result"]["commit"]
     assert git(user.repository, "status", "--porcelain") == ""
     assert "dangerous command" in api.results[0]
@@ -111,7 +113,8 @@ async def test_a_lost_conversation_starts_afresh(agent: str, user: User, server:
     """An agent whose conversation was deleted after a failed check gets the whole task again."""
     scratch_repository(user.repository)
     check = f"! test -e broken || {{ cd {user.home}; rm -r .claude/projects .codex/sessions .gemini/tmp; false; }}"
-    steps = (shell(agent, "touch broken login.py"), "First try", shell(agent, "rm broken"), "Second try")
+    first = (shell(agent, "touch broken login.py # First try"), *report(agent))
+    steps = (*first, shell(agent, "rm broken"), *report(agent, commitMessage="Second try"))
     async with server.client(workspace=find_workspace(user.repository)) as client:
         await client.call("task.create", text="Fix the login", maxAttempts=1)
         with ScriptedApi(steps) as api:

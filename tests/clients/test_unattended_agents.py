@@ -22,7 +22,7 @@ pytestmark = pytest.mark.clients
 
 @pytest.mark.parametrize("agent", ["claude-code", "codex", "copilot", "opencode2"])
 async def test_an_agent_works_off_a_backlog(agent: str, user: User, server: Server) -> None:
-    """Each task gets a session and a worktree of its own. The result has the answer, and no other task is offered."""
+    """Each task gets a session and a worktree of its own. The result has the report, and no other task is offered."""
     workspace = find_workspace(scratch_repository(user.repository))
     user.has_service = True  # the worker must avoid it by itself
     async with server.client(workspace=workspace) as client:
@@ -32,7 +32,14 @@ async def test_an_agent_works_off_a_backlog(agent: str, user: User, server: Serv
         note = tool(agent, "comment_task", id="t-1", text="the cause is the cache")
         login = shell(agent, "touch login.py")
         footer = shell(agent, "touch footer.py")
-        steps = (note, login, "The login works", footer, "There is a footer")
+        first = (note, login, tool(agent, "finish_task", outcome="completed", commitMessage="The login works"), "Done")
+        second = (
+            footer,
+            "It is there",
+            tool(agent, "finish_task", outcome="completed", note="There is a footer"),
+            "Done",
+        )
+        steps = (*first, *second)
         api = await user.work(agent, *steps, subcommand="work", PWD=str(user.repository))
 
         tasks = [await client.call("task.get", id=each) for each in ("t-1", "t-2")]
