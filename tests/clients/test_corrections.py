@@ -31,7 +31,7 @@ CORRECTIONS = ["Call it vat", "Round down", "Use cents", "Keep the API", "Add no
 
 @pytest.mark.parametrize("agent", AGENTS)
 async def test_corrections_and_line_comments_reach_the_model(agent: str, user: User, server: Server) -> None:
-    """Corrections before a command, a failure, an MCP call, a subagent and the report arrive once, like line comments."""
+    """Corrections before a command, a failure, an MCP call, a subagent and a report arrive once, like line comments."""
     scratch_repository(user.repository)
 
     async def work(api: ScriptedApi) -> str:

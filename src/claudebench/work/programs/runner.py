@@ -246,7 +246,7 @@ class ProgramRunner:
         """
         ending = await self.run_once(job, program, assignment, environment, kept_open)
         report = ending.report
-        can_resume = program.reads_prompt and ending.conversation and report.guarded
+        can_resume = program.has_hooks and ending.conversation and report.guarded
         if report.outcome or report.was_asked or ending.code or ending.is_over_budget or not can_resume:
             return ending
         reminder = assignment._replace(prompt=ASK_FOR_REPORT, conversation=ending.conversation)
@@ -486,7 +486,7 @@ def _require_report_or_approval(job: Job, program: Program, ending: Ending) -> N
         question = f"Nobody approved this call: {call}. Answer when you can approve it, or name another way."
         raise AskUser(question, is_private=True)
     # A custom command of an agent, such as `codex apply`, need not begin a conversation.
-    if program.reads_prompt or (program.agent and ending.report.guarded):
+    if program.has_hooks or (program.agent and ending.report.guarded):
         last_words = keep_last_words(job.mask(ending.answer or ending.output), SHORT_BYTES_MAX).strip()
         question = f"{program.name} has ended without reporting whether the task is done."
         raise AskUser(f"{question} Its last words:\n{last_words}" if last_words else question, "no report")
