@@ -15,6 +15,7 @@ from playwright.async_api import expect
 from tests.browser.conftest import open_page
 from tests.integration.repositories import git
 from tests.integration.work.backlog import Backlog
+from tests.integration.work.merge_queue.landing_shop import write_script
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -55,6 +56,33 @@ async def _approve_old_revision(page: Page, work: Backlog) -> None:
     await page.locator("#approve").click()
     await expect(page.get_by_text("has changed since you read it")).to_be_visible()
     await page.unroute_all()
+
+
+async def test_a_message_is_edited_in_the_browser(browser: Browser, backlog: SampleTeam, tmp_path: Path) -> None:
+    """The page shows the note and a hook's refusal, and the corrected message is merged after a new approval."""
+    work = Backlog(tmp_path, backlog.server, await backlog.connect(uuid4().hex))
+    await work.add("touch a; report completed --commit-message 'Add a' --note '<b>Not measured</b>'")
+    await work.work()
+    write_script(work.shop / ".git/hooks/commit-msg", "grep -q '^feat: ' $1 || { echo 'name the type'; exit 1; }")
+
+    async with open_page(browser, backlog, None) as page, _run_review(work) as (_, login_url):
+        await page.goto(login_url)
+        await expect(page.locator("h2.title")).to_have_text("Add a")
+        await expect(page.locator("#agent-note dd")).to_have_text("<b>Not measured</b>")
+        await page.get_by_text("Edit the message").click()
+        await expect(page.get_by_label("Commit message")).to_have_value("Add a")
+        await page.get_by_label("Commit message").fill("Add the letter")
+        await page.get_by_role("button", name="Save the message").press("Enter")
+        await expect(page.get_by_text("name the type")).to_be_visible()
+        await expect(page.get_by_label("Commit message")).to_have_value("Add the letter")
+        await page.get_by_label("Commit message").fill("feat: add the letter")
+        await page.get_by_role("button", name="Save the message").press("Enter")
+        await page.locator("#show-latest").click()
+        await expect(page.locator("h2.title")).to_have_text("feat: add the letter")
+        await page.locator("#approve").click()
+        await page.get_by_role("button", name="Merge 1 approved").first.press("Enter")
+        await expect(page.locator(".lede")).to_have_text("Merged 1 change into main.")
+    assert git(work.shop, "log", "-1", "--format=%s", "main") == "feat: add the letter"
 
 
 async def test_only_what_was_read_is_merged_once(browser: Browser, backlog: SampleTeam, tmp_path: Path) -> None:

@@ -154,6 +154,21 @@ async def test_own_merge_cancels_nothing(tracker: FollowedTracker, hosted: Hoste
     assert "needs no answer" in hosted.comments(2)[-1]["body"]
 
 
+async def test_partial_work_is_shown_on_its_issue(tracker: FollowedTracker, hosted: HostedRepository) -> None:
+    """The comment states what is left and how to submit the work, and a writer's reply continues it."""
+    hosted.open_issue("Fix it")
+    await tracker.worker().run_pass()
+    held = await tracker.claim()
+    await tracker.user.call("task.update", id=held["id"], updates={"metadata": {"worktree": {"path": "/work/t-1"}}})
+    await tracker.user.call("task.ask", question="The tests remain", kind="partial", **held)
+    await tracker.worker().run_pass()
+    for text in ("only a part", "The tests remain", "claudebench task takeover t-1 --submit"):
+        assert text in hosted.comments(1)[-1]["body"]
+    hosted.comment(1, "Add them")
+    await tracker.worker().run_pass()
+    assert "question" not in await tracker.user.call("task.get", id=held["id"])
+
+
 async def test_writers_words_arrive_once(tracker: FollowedTracker, hosted: HostedRepository) -> None:
     """Writers' comments and edits reach a running task once, without others' text, and reopen no finished task."""
     hosted.open_issue("Fix it", "Old <!-- EVIL -->")

@@ -109,6 +109,12 @@ def without_task_trailer(message: str) -> str:
     return "\n".join(line for line in message.split("\n") if not OUR_KEY.match(line)).strip()
 
 
+def read_draft(message: str) -> str:
+    """Return a landed commit's message as its author would edit it: without our trailer and the follow-up mark."""
+    subject, newline, body = without_task_trailer(message).partition("\n")
+    return subject.removesuffix(FOLLOW_UP) + newline + body
+
+
 def read_summary(message: str, title: str) -> str:
     """Return a commit's message as a task's summary. The subject is left out if it only repeats the task's title."""
     summary = without_task_trailer(message)

@@ -133,7 +133,8 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         note: what the agent has written for the reviewer.
         refused_calls: the agent's tool calls that were denied.
         message: the commit message that the agent has written; '' if it has written none.
-        is_reworded: that message is meant to replace the one that has landed, even if no file changes.
+        landed_message: the message of the landed commit, when an attempt last read it.
+        is_reworded: `message` is meant to replace the one that has landed, even if no file changes.
         reply: the agent's answer to the reviewers of its pull request, until it is handed to the server.
         request: the task's text and description at the time when the agent finished.
         rejections: the number of the user's rejections that the agent knew of at that time.
@@ -160,6 +161,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     note: str = ""
     refused_calls: list[str] = []
     message: str = ""
+    landed_message: str = ""
     is_reworded: bool = False
     reply: str = ""
     request: str = ""
@@ -233,6 +235,12 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         if self.phase is RoundPhase.REPAIR and self.note not in note:
             note = self.note if note in self.note else join_paragraphs(self.note, note)
         self.note = fit(note, SUMMARY_BYTES_MAX)
+
+    def restore_remarks(self, remarks: ReviewRemarks) -> None:
+        """Take over what review has shown for work that is submitted again, perhaps from another clone."""
+        self.summary = ""
+        self.note = remarks.note
+        self.refused_calls = list(remarks.refused_calls)
 
     def add_refused_calls(self, calls: Sequence[str]) -> None:
         """Record the denied calls of a run, after those of earlier runs."""

@@ -90,6 +90,23 @@ def reject(client: TerminalClient, id_: str, reason: str, json: bool) -> None:
         commands.reject(id_, reason)
 
 
+@review.command(epilog=example('claudebench review reword t-3 -m "Load the authors in one query"'))
+@click.argument("id_", metavar="ID", type=_parse_id, help="Id of the task, such as t-7.")
+@click.option("-m", "--message", metavar="TEXT", help="The whole new message. Without it, your editor opens.")
+@with_client
+@json_option
+def reword(client: TerminalClient, id_: str, message: str | None, json: bool) -> None:
+    """Edit the commit message of a landed change.
+
+    No agent and no check runs. The project's commit-msg hook must accept the message.
+    """
+    from claudebench.cli.review.steps import open_review
+
+    require_user()
+    with open_review(client, json=json) as commands:
+        commands.reword(id_, message)
+
+
 @review.command(epilog=example("claudebench review drop t-4"))
 @click.argument("id_", metavar="ID", type=_parse_id, help="Id of the task, change or commit.")
 @click.option("--yes", is_flag=True, help="Do not ask.")

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
         TaskExplanation,
         TaskHistory,
         TaskProgress,
+        TaskQuestion,
         Todo,
     )
     from claudebench.client.records.pull_request import PullRequestRecord
@@ -338,9 +339,18 @@ def _task_fields(task: Task) -> dict[str, Any]:
     if task.progress:
         added["progress"] = _describe_progress(task.progress)
     if question := task.question:  # its text is among the comments
-        step = QUESTION_STEPS.get(question.kind, "task answer {} TEXT").format(task.id)
-        added["question"] = f"{question.kind} of {question.by}; claudebench {step}"
+        added["question"] = f"{question.kind} of {question.by}; {_describe_question_steps(task, question)}"
     return output.list_fields(shown) | added
+
+
+def _describe_question_steps(task: Task, question: TaskQuestion) -> str:
+    from claudebench.work.model import read_metadata
+    from claudebench.work.review.status import choose_taking_command, derive_question_status
+
+    steps = [QUESTION_STEPS.get(question.kind, "task answer {} TEXT").format(task.id)]
+    if derive_question_status(question.kind).is_unfinished:
+        steps.append(choose_taking_command(has_work=bool(read_metadata(task).worktree)).format(id=task.id))
+    return ", or ".join(f"claudebench {step}" for step in steps)
 
 
 def _describe_progress(progress: TaskProgress) -> str:

@@ -14,6 +14,7 @@ from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
 from claudebench.cli.review import git_programs
 from claudebench.client.records.change import CheckResult, CodeChange
+from claudebench.errors import count_noun
 from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, excerpt_output
 from claudebench.work.programs.program import last_line
 from claudebench.work.review.diff.model import SIGNS
@@ -95,6 +96,10 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     change = item.change or CodeChange()
     for warning in change.warnings:
         yield "warning", f"       ! {shorten(warning)}"
+    if change.note:
+        yield "warning", f"       note: {shorten(change.note)}"
+    if change.refused_calls:
+        yield "warning", f"       {count_noun(len(change.refused_calls), 'call')} of the agent did not run"
     yield from _describe_merge_request(item)
     details = [link.describe() for link in item.links]
     if item.detail:
@@ -154,8 +159,10 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
     if item.commit:  # as in `git log`; by this line, pagers such as delta know that the previous diff has ended
         yield "header", f"commit {output.format_cell(item.commit)}"
     yield "title", _title(item)
+    if item.task_status and item.text != item.subject:
+        yield "same", f"       task: {' '.join(item.text.split())}"
     if author := str(change.author):
-        yield "same", f"       written by {shorten(author)}"
+        yield "same", f"       {'submitted' if change.is_from_user else 'written'} by {shorten(author)}"
     for link in item.links:
         yield "same", f"       {shorten(link.describe())}"
     yield from _describe_merge_request(item)
@@ -169,7 +176,25 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
     for paragraph in dict.fromkeys(paragraphs):  # the detail often repeats the summary
         if paragraph:
             yield "same", f"\n{_indent(paragraph)}"
+    yield from _describe_remarks(change)
     yield from _describe_check(change.check, with_passed_output=with_passed_output)
+    yield from _describe_choices(item)
+
+
+def _describe_choices(item: ReviewItem) -> Iterator[Line]:
+    """Yield the commands with which the user decides about unfinished work."""
+    if item.status and item.status.is_unfinished:
+        yield "same", "\nNext:" + "".join(f"\n  claudebench {command.format(id=item.id)}" for command in item.commands)
+
+
+def _describe_remarks(change: CodeChange) -> Iterator[Line]:
+    if change.note:
+        yield "warning", "\nThe agent's note, which is in no commit:"
+        yield "same", _indent(change.note)
+    if change.refused_calls:
+        yield "warning", "\nThese calls of the agent were refused, and did not run:"
+        for call in change.refused_calls:
+            yield "same", f"    {output.format_cell(call)}"
 
 
 def _describe_diff(item: ReviewItem) -> Iterator[Line]:
@@ -242,8 +267,8 @@ def _describe_check(check: CheckResult, *, with_passed_output: bool) -> Iterator
 
 
 def _title(item: ReviewItem) -> str:
-    """Return a task's row: its id, status, text, size and usage."""
-    title = f"{item.id:<5}  {item.label:<15}  {shorten(item.text)}  {item.size}".rstrip()
+    """Return a task's row: its id, status, subject, size and usage."""
+    title = f"{item.id:<5}  {item.label:<15}  {shorten(item.subject)}  {item.size}".rstrip()
     if item.revision > 1:
         title += f"  revision {item.revision}"
     is_finished = item.heading in {ChangeStatus.LANDED, ChangeStatus.PULL_REQUEST, ChangeStatus.COMPLETED}

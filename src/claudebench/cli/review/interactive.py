@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 ANSWERS = {
     "approve": "approve this revision; nothing is merged until the end",
     "unapprove": "withdraw the approval",
+    "edit": "edit the commit message",
     "reject": "send it back to its agent, with a reason",
     "comment": "comment on lines in your editor, and send it back",
     "drop": "remove it, and cancel its task",
@@ -37,7 +38,7 @@ ANSWERS = {
     "quit": "skip the rest; your decisions are kept",
 }
 """The help for each answer. Its first letter is enough."""
-ONLY_IN_HELP = ("back", "print")  # so that the question fits on a line
+ONLY_IN_HELP = ("back", "edit", "print")  # so that the question fits on a line
 
 
 class ReviewMove(IntEnum):
@@ -46,6 +47,9 @@ class ReviewMove(IntEnum):
     BACK = -1
     RELOAD = 0
     NEXT = 1
+
+
+MOVES = {"back": ReviewMove.BACK, "edit": ReviewMove.RELOAD, "print": ReviewMove.RELOAD}
 
 
 @dataclass
@@ -79,6 +83,7 @@ class ShownChange:
         applies = {
             "approve": self.item.is_mergeable and not self.item.approved_by,
             "unapprove": self.item.approved_by,
+            "edit": self.item.is_mergeable and self.item.task_status,
             "reject": self.item.task_status,  # without a task, there is no agent
             "comment": self.item.task_status,
             "whole": self.since_rejection,
@@ -152,6 +157,8 @@ class InteractiveReview:
             case "unapprove":
                 self._client.change.approve(change.item.change_id, digest=change.item.digest, approved=False)
                 output.print_text(f"{name} is no longer approved")
+            case "edit":
+                self._review.reword(name, message=None)
             case "reject" | "comment":
                 is_sent = self._reject(change) if answer == "reject" else self._comment(change)
                 return ReviewMove.NEXT if is_sent else None
@@ -161,11 +168,7 @@ class InteractiveReview:
                 change.wants_whole_diff = not change.wants_whole_diff
                 self._show(change)
                 return None
-            case "print":
-                return ReviewMove.RELOAD
-            case "back":
-                return ReviewMove.BACK
-        return ReviewMove.NEXT
+        return MOVES.get(answer, ReviewMove.NEXT)
 
     def _reject(self, change: ShownChange) -> bool:
         reason = click.prompt("What should the agent change? (Enter cancels)", default="", show_default=False)
@@ -234,7 +237,7 @@ def _read_answer(change: ShownChange, position: str) -> str:
     while True:
         output.print_text("")
         # The pager may have scrolled the title away.
-        display.print_lines([("file", f"{position} {change.item.id}  {display.shorten(change.item.text)}")])
+        display.print_lines([("file", f"{position} {change.item.id}  {display.shorten(change.item.subject)}")])
         typed = click.prompt(f"{choices} [?]").strip().lower()
         for answer in change.answers:
             if typed in {answer, answer[0]}:

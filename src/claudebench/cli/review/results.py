@@ -23,6 +23,7 @@ if TYPE_CHECKING:
         ReviewDrop,
         ReviewMerge,
         ReviewRejection,
+        ReviewRewording,
     )
 
 
@@ -35,6 +36,13 @@ def describe_allowance(allowance: ReviewAllowance) -> Iterator[str]:
     else:
         command = PULL_REQUESTS_COMMAND if allowance.is_for_pull_request else "claudebench work"
         yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: {command}")
+
+
+def describe_rewording(rewording: ReviewRewording) -> Iterator[str]:
+    """Yield a change's new subject."""
+    yield f"{rewording.id} is reworded: {shorten(rewording.subject)}"
+    if rewording.was_approved:
+        yield "your approval was for the earlier message, so approve it again"
 
 
 def describe_draft(reason: str, comments: list[LineComment]) -> Iterator[str]:
@@ -95,6 +103,9 @@ def warn_of_merge(preview: MergePreview) -> Iterator[str]:
         yield f"review has not shown {revision}{change.name}{origin}: {shorten(change.commits[0].subject)}"
     if preview.unshown:
         yield "to read the changes, type: claudebench review --diff"
+    for change in preview.proposal.changes:
+        if change.record.waiting_message:
+            yield f"{change.name} would be merged without your new message, which `claudebench review --web` writes"
     for omitted in list_affected(preview.proposal.left_out):
         yield f"{omitted.id} would be left out: it {omitted.reason}"
     yield from _describe_evictions(list_affected(preview.proposal.evictions), is_preview=True)

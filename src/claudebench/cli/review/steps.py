@@ -16,10 +16,12 @@ from claudebench.cli.caller import current_user_name
 from claudebench.cli.issue_import import ask_for_approval
 from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
-from claudebench.cli.review import display, results
+from claudebench.cli.review import display, git_programs, results
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.typed_calls import as_async
+from claudebench.client.worker.job import to_utf8
 from claudebench.errors import Conflict, SettingsError
+from claudebench.work.commit_message import read_draft
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld
@@ -129,6 +131,23 @@ class TerminalReview:
         decisions.allow(self.client, allowance)
         self._print(allowance, results.describe_allowance(allowance))
 
+    def reword(self, name: str, message: str | None) -> None:
+        """Replace a change's commit message with `message`, or else with what the user writes in their editor."""
+        series = self.read_series()
+        change = decisions.find_rewordable(self.client, series, name)
+        draft = series.repository.state_dir / "drafts" / f"{change.id}-message.txt"
+        if message is None:
+            current = read_draft(to_utf8(change.commits[-1].message))
+            message = _edit_message(draft, current)
+            if message in {"", current}:
+                draft.unlink()
+                raise Conflict(f"{change.name} keeps its message, because you left the text empty or as it was.")
+        announce_sandbox(series.repository, self.client.url)
+        with self._progress.waiting():
+            rewording = self.run(decisions.reword(self.client, series, change, message))
+        draft.unlink(missing_ok=True)
+        self._print(rewording, results.describe_rewording(rewording))
+
     def reject(self, name: str, reason: str) -> None:
         """Return a change to its agent."""
         series, _ = self._try_to_read_series()
@@ -206,6 +225,17 @@ def open_review(client: TerminalClient, *, json: bool) -> Iterator[TerminalRevie
         if isinstance(error, MergeQueuePaused) and error.check:
             display.print_check_output(error.check.output)
         raise Exit(CONFLICT) from None
+
+
+def _edit_message(draft: Path, current: str) -> str:
+    """Return the text that the user leaves in their editor. A draft that was refused earlier is opened again."""
+    if draft.exists():
+        output.print_note("this is your earlier text, which was not used")
+    else:
+        draft.parent.mkdir(exist_ok=True)
+        draft.write_text(f"{current}\n", encoding="utf-8")
+    git_programs.edit(draft)
+    return draft.read_text(encoding="utf-8", errors="replace").strip()
 
 
 def _confirm(warnings: list[str], question: str, refusal: str) -> None:

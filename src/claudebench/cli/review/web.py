@@ -39,6 +39,8 @@ RESULTS = {
     "change.merged": "merged {name} into {target}",
     "change.merged_locally": "merged {name} into {local}, which is not pushed yet",
     "change.merge_failed": "{name} was not merged; the page shows why",
+    "change.reworded": "{name} is reworded",
+    "change.reword_failed": "{name} was not reworded; the page shows why",
     "change.dropped": "{name} is dropped",
 }
 

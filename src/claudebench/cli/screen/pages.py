@@ -330,7 +330,7 @@ def _describe_pause(pause: WorkerPause) -> str:
 
 
 def _describe_task_question(task: AskingTask) -> str:
-    from claudebench.work.review.status import ChangeStatus
+    from claudebench.work.review.status import ChangeStatus, choose_taking_command
 
     task_id = task.id
     option = f"--workspace {task.workspace}"
@@ -342,6 +342,12 @@ def _describe_task_question(task: AskingTask) -> str:
         return f"{task_id} has used up its budget; to continue: claudebench budget raise {task_id} {option}"
     text = shorten(task.question.text, QUESTION_CHARACTERS, placeholder=" …")
     status = ChangeStatus(task.status)
+    if status.is_unfinished:
+        taking = choose_taking_command(has_work=bool(task.has_work)).format(id=task_id)
+        return (
+            f"{task_id} {status.words}: {text}; to continue: claudebench task answer {task_id} TEXT {option}; "
+            f"to take it as it is: claudebench {taking} {option}"
+        )
     return f"{task_id} {status.words}: {text}; to answer: claudebench task answer {task_id} TEXT {option}"
 
 

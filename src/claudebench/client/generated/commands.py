@@ -224,7 +224,8 @@ class BudgetCommands(CommandGroup):
 
 
 class ChangeCommands(CommandGroup):
-    """The commands `change.*`. Right `person`: allow, approve, drop, reject, request_merge, submit, take_over."""
+    """The commands `change.*`. Right `person`: allow, approve, drop, reject, request_merge, reword, submit, take_over.
+    """
 
     def allow(self, id: str, fingerprints: Sequence[str], **options: Unpack[CallOptions]) -> ChangeRecord:
         """Let a change land despite its findings, such as a test key. This ends its task's question."""
@@ -262,12 +263,15 @@ class ChangeCommands(CommandGroup):
         )
 
     def end_run(
-        self, *, waiting: int | None = None, asking: int | None = None, failed: int | None = None,
-        pull_requests: int | None = None, unopened: int | None = None, idle_ms: int | None = None,
-        **options: Unpack[CallOptions],
+        self, *, waiting: int | None = None, asking: int | None = None, unfinished: int | None = None,
+        failed: int | None = None, pull_requests: int | None = None, unopened: int | None = None,
+        idle_ms: int | None = None, **options: Unpack[CallOptions],
     ) -> ChangeEndRunResult:
         """Notify the caller's user that a worker has run out of tasks. Workers that end together cause one notice."""
-        summary = given(waiting=waiting, asking=asking, failed=failed, pullRequests=pull_requests, unopened=unopened)
+        summary = given(
+            waiting=waiting, asking=asking, unfinished=unfinished, failed=failed, pullRequests=pull_requests,
+            unopened=unopened,
+        )
         return self._run("change.end_run", ChangeEndRunResult, options, summary=summary, idleMs=idle_ms)
 
     def finish_drop(
@@ -288,6 +292,12 @@ class ChangeCommands(CommandGroup):
             problem=problem,
         )
 
+    def finish_reword(
+        self, id: str, message: str, *, problem: str | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeFinishResult:
+        """Record that a change has the commit message that the caller's user has requested, or why it does not."""
+        return self._run("change.finish_reword", ChangeFinishResult, options, id=id, message=message, problem=problem)
+
     def get(
         self, id: str, *, diff: bool | None = None, revision: int | None = None, **options: Unpack[CallOptions],
     ) -> ChangeRecord:
@@ -297,7 +307,7 @@ class ChangeCommands(CommandGroup):
     def heartbeat(
         self, series: str, executor: str, clone: str, target: str, lease_ms: int, **options: Unpack[CallOptions],
     ) -> ExecutorLease:
-        """Report that an executor is alive: a process that carries out its user's drops and merge requests."""
+        """Report that an executor is alive: a process that carries out its user's drops, new messages and merges."""
         return self._run(
             "change.heartbeat", ExecutorLease, options, series=series, executor=executor, clone=clone, target=target,
             leaseMs=lease_ms,
@@ -333,6 +343,10 @@ class ChangeCommands(CommandGroup):
     def request_merge(self, changes: Sequence[ReviewedChange], **options: Unpack[CallOptions]) -> ChangeMergeResult:
         """Request the merge of approved changes. The user's executor carries it out, now or when it starts."""
         return self._run("change.request_merge", ChangeMergeResult, options, changes=changes)
+
+    def reword(self, id: str, digest: str, message: str, **options: Unpack[CallOptions]) -> ChangeRecord:
+        """Request another commit message for a landed change. The user's executor writes it, now or when it starts."""
+        return self._run("change.reword", ChangeRecord, options, id=id, digest=digest, message=message)
 
     def submit(self, id: str, epoch: int, instance_id: str, **options: Unpack[CallOptions]) -> Task:
         """End a takeover, and start the task for the instance that lands the user's work, whatever its roles."""

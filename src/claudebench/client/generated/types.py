@@ -125,7 +125,7 @@ class AnsweredQuestion(ApiType, kw_only=True):
 
 
 class AskingTask(ApiType, kw_only=True):
-    """A task that waits for `task.answer`."""
+    """A task that waits for `task.answer`. With `has_work`, it has work that has not landed."""
 
     workspace: str
     id: str
@@ -139,6 +139,7 @@ class AskingTask(ApiType, kw_only=True):
         "sent_back", "set_aside", "stopped", "taken_over", "unpushed", "working",
     ]
     member: str = ""
+    has_work: bool = False
 
 
 class AuditAcceptResult(ApiType, kw_only=True):
@@ -1605,6 +1606,8 @@ class RunSummary(ApiType, kw_only=True):
     """Changes that wait for review"""
     asking: int = 0
     """Tasks that wait for an answer"""
+    unfinished: int = 0
+    """Tasks whose agents have done a part, or have not reported"""
     failed: int = 0
     """Tasks that failed during the run"""
     pull_requests: int = 0

@@ -181,13 +181,22 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         self.agent, self.is_from_user = author
 
 
+class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A commit message that a user has written for a landed change, and that its commits do not have yet."""
+
+    text: str
+    by: Annotated[str, Meta(description="The user whose executor rewrites the commits")]
+    problem: Annotated[str, Meta(description="Why that has failed. Empty while the request waits")] = ""
+
+
 class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """A change as the server stores it. A revision number of 0 means none."""
 
     id: str
     task_id: Annotated[str, Meta(description="Empty for a commit that belongs to no task of this server")] = ""
     series: Annotated[str, Meta(description="The name of the series that the change is in, or is meant for")] = ""
-    title: str = ""
+    title: Annotated[str, Meta(description="The first line of its task")] = ""
+    subject: Annotated[str, Meta(description="The subject of its first landed commit")] = ""
     # With a factory, the JSON always has the state. A plain default would be omitted.
     state: ChangeState = msgspec.field(default_factory=lambda: ChangeState.WORKING)
     revision: Annotated[int, Meta(description="The latest revision")] = 0
@@ -227,12 +236,13 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     findings: Annotated[list[ScreeningFinding], Meta(description="What keeps its latest work from landing")] = []
     allowed: Annotated[list[ScreeningFinding], Meta(description="The findings that the user has allowed")] = []
     digest: Annotated[
-        str, Meta(description="Identifies the landed revision and its patch, as the stored diff shows it")
+        str, Meta(description="Identifies the landed revision, its patch and its message, as they are stored")
     ] = ""
     approved_by: Annotated[str, Meta(description="The user who has approved this digest")] = ""
     merge_requested_by: Annotated[str, Meta(description="The user whose merge request waits for an executor")] = ""
     merge_problem: Annotated[str, Meta(description="Why the last requested merge did not happen")] = ""
     merge_clone: Annotated[str, Meta(description="The clone that has last begun to merge it")] = ""
+    new_message: Annotated[NewMessage | None, Meta(description="The user's request to reword it")] = None
     is_unpushed: Annotated[bool, Meta(description="It is merged into a local target, but not into the remote's")] = (
         False
     )
@@ -268,6 +278,12 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     def awaits_revision(self) -> bool:
         """Whether the user has rejected the change, and no later revision has landed."""
         return self.rejected_revision > 0 and self.rejected_revision >= self.landed_revision
+
+    @property
+    def waiting_message(self) -> NewMessage | None:
+        """The new message that an executor can give its commits now."""
+        is_waiting = self.is_accepted and self.new_message and not self.new_message.problem
+        return self.new_message if is_waiting else None
 
     @property
     def saved_branch(self) -> str:

@@ -152,7 +152,8 @@ class Attention:
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
         for task in self.problems.asking:
             id_ = f"asking-{task.workspace}-{task.id}-{task.epoch}"
-            text = f"{task.id} waits for your answer: {task.text}"
+            state = f"is unfinished ({task.status.words})" if task.status.is_unfinished else "waits for your answer"
+            text = f"{task.id} {state}: {task.text}"
             is_taken_over = task.status is ChangeStatus.TAKEN_OVER
             yield AttentionItem(task.workspace, id_, text, "quiet" if is_taken_over else "alert")
         for workspace, groups in self.reviews.items():  # quiet, because the end of the run brings the one notice

@@ -71,7 +71,7 @@ def build_conversation(
 
 def _read_comment(number: int, comment: TaskComment, task: Task) -> ConversationEntry:
     is_question = False
-    if task.question and task.question.kind == "question":
+    if task.question and task.question.kind in {"question", "partial", "no report"}:
         # One script stores a question and adds it as a comment, so both have the same time.
         is_question = (task.question.at, task.question.by) == (comment.at, comment.by)
     return ConversationEntry(

@@ -108,6 +108,8 @@ local function enter_state(c, state, reason)
   if state ~= 'merged' then c.approved_by = nil end
   c.merge_requested_by = nil
   c.merge_problem = nil
+  local is_closing = state == 'merged' or state == 'dropped'
+  if c.new_message and (is_closing or c.new_message.problem) then c.new_message = nil end
   c.state = state
   c.reason = reason or ''
   c.cause = nil

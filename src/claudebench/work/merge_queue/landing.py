@@ -15,10 +15,11 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from claudebench.client.records.change import ChangeOutcome, ChangeState, CodeChange
+from claudebench.client.generated.types import ChangeRevision
+from claudebench.client.records.change import ChangeOutcome, ChangeState, CheckResult, CodeChange
 from claudebench.errors import Conflict, Stale
 from claudebench.work.merge_queue.refs import LandingRefs
-from claudebench.work.merge_queue.replay import top_of
+from claudebench.work.merge_queue.replay import ReplayStep, top_of, with_message
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader, WorkBase
 from claudebench.work.model import LANDED, ReviewRemarks
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
+    from claudebench.work.model import Revision
 
 
 class LandingSeries(Series):
@@ -143,8 +145,7 @@ class LandingSeries(Series):
             return view
         for finding in view.findings:
             if finding.state is ChangeState.LANDED:
-                finding.details = await self._repository.describe_for_record(view.changes[finding.id])
-                finding.details.check = await self.checks.find_pass(view.tips.landed) or finding.details.check
+                finding.details = (await self._describe_found(view, view.changes[finding.id])).details
         for change in view.unproven:
             if await self.refs.keep_locally(change.saved_branch, change.commits[-1].id):
                 text = f"{change.name} was merged with other content. The original is saved on {change.saved_branch}."
@@ -154,6 +155,12 @@ class LandingSeries(Series):
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
         await self._remove(probable, view.findings)
         return await self.read()
+
+    async def _describe_found(self, view: SeriesView, change: SeriesChange) -> ChangeOutcome:
+        if change.revision <= change.record.landed_revision:  # the user has taken it out of the target again
+            return await self._describe_again(change)
+        check = await self.checks.find_pass(view.tips.landed) or CheckResult("unchecked")
+        return await self._repository.describe_missed_landing(change, check)
 
     async def _finish_drops(self, view: SeriesView) -> None:
         """Save the changes dropped on the dashboard, and cancel their tasks unless the user had merged them."""
@@ -215,6 +222,32 @@ class LandingSeries(Series):
                 raise RevisionsRefused(refused)
             await self.refs.swap(view.tips.published, top)
             await self.records.record(landings, passed=await self._repository.checker.digest(top))
+
+    async def reword(self, view: SeriesView, change: SeriesChange, revision: Revision) -> None:
+        """Give a change's commits the messages of `revision`. This needs the turn, and an intact branch.
+
+        The branch stays on its base even if the target has moved, so that no tree changes and no check is due.
+        """
+        steps = []
+        for commit in view.commits:
+            source = commit
+            if commit.change_id == change.id:
+                is_follow_up = commit is not change.commits[0] or change.record.merged_revision > 0
+                source = with_message(commit, revision.follow_up_message if is_follow_up else revision.message)
+            steps.append(ReplayStep(source, commit.tree))
+        commits = await self._repository.replayer.write(view.commits[0].parent, steps)
+        outcomes = []
+        for rewritten in view.group(commits).values():
+            outcome = rewritten.outcome(ChangeState.LANDED)
+            if rewritten.id == change.id:
+                outcomes.append(await self._describe_again(rewritten))
+            elif outcome.commits != rewritten.record.commits:
+                outcomes.append(outcome)
+        async with self._publishing:
+            if await self.records.confirm([ChangeRevision(id=change.id, revision=change.revision)], base=""):
+                raise Stale(f"someone has rejected or dropped {change.name}")
+            await self.refs.swap(view.tips.published, commits[-1].id)
+            await self.records.record(outcomes)
 
     async def _list_paths(self, change: SeriesChange) -> set[str]:
         return {

@@ -76,6 +76,10 @@ class ChangeRecords:
         if revisions:
             await self._changes.finish_merge(self.series, self._clone, revisions, problem=problem)
 
+    async def finish_reword(self, change_id: str, message: str, problem: str = "") -> None:
+        """End the request for a commit message. `problem` is why the commits do not have it."""
+        await self._changes.finish_reword(change_id, message, problem=problem)
+
     async def finish_drop(self, change_id: str, *, is_merged: bool) -> None:
         """Cancel the task of a pending drop, unless the target has its change."""
         await self._changes.finish_drop(self.series, self._term, change_id, is_merged=is_merged)

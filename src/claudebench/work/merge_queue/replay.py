@@ -83,7 +83,7 @@ class Replayer:
         steps = list(steps)
         if trees[-2] == trees[-1]:  # only the message is new, and it describes the whole change
             first = steps[positions[0]]
-            steps[positions[0]] = first._replace(source=_with_message(first.source, steps[-1].source.message))
+            steps[positions[0]] = first._replace(source=with_message(first.source, steps[-1].source.message))
         for position in positions:
             added = await self.list_paths(trees[position], trees[position + 1], status="A")
             if withdrawn := sorted(added & deleted):
@@ -176,7 +176,7 @@ class Committer(NamedTuple):
             ) from None
 
 
-def _with_message(commit: SeriesCommit, message: str) -> SeriesCommit:
+def with_message(commit: SeriesCommit, message: str) -> SeriesCommit:
     """Return a commit that is to be written again, with another revision's message and its own trailer."""
     own_message = write_message(without_task_trailer(message), commit.task_id, commit.change_id, commit.revision)
     return replace(commit, id="", message=own_message)

@@ -44,12 +44,13 @@ class Repository:
 
     Args:
         state_dir: holds the merge queue's lock files and its `LocalNotes`.
-        conversations: the last state of each landed change's worktree, so that a rejection returns to the same
+        conversations: the last state of each submitted change's worktree, so that a rejection returns to the same
             conversation.
     """
 
     checkout: Checkout
     project: Project
+    worktrees: Worktrees
     git: Git
     replayer: Replayer
     checker: TreeChecker
@@ -97,6 +98,13 @@ class Repository:
         remarks.add_to(outcome.details)
         return outcome
 
+    async def describe_missed_landing(self, change: SeriesChange, check: CheckResult) -> ChangeOutcome:
+        """Return `describe_landing` after a kill. Only the clone that has submitted it knows its author and note."""
+        state = self.conversations.get(change.id)
+        if not state or state.revision != change.revision:
+            state = RoundState()
+        return await self.describe_landing(change, check, state.author, state.remarks)
+
 
 def open_repository(
     worktrees: Worktrees,
@@ -112,6 +120,7 @@ def open_repository(
     return Repository(
         checkout=checkout,
         project=worktrees.project,
+        worktrees=worktrees,
         git=git,
         replayer=replayer,
         checker=TreeChecker(worktrees, replayer, state_dir, emit, on_pass),

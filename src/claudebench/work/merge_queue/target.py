@@ -6,6 +6,8 @@ A merge has two steps, so that the queue keeps running while the user reads a qu
 
 from __future__ import annotations
 
+import hashlib
+import os
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
     from claudebench.client.records.change import CheckResult
+    from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.landing import LandingSeries
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.repository import Repository
@@ -67,12 +70,13 @@ class MergeResult(NamedTuple):
 
 
 async def digest_changes(git: Git, changes: Collection[SeriesChange]) -> dict[str, str]:
-    """Return a text for each change id that identifies its revision and patch. A rebuild does not alter it."""
+    """Return a text for each change id that identifies its revision, patch and message. It survives a rebuild."""
     patches = await patch_digests(git, [commit for change in changes for commit in change.commits])
-    return {
-        change.id: " ".join(f"{commit.revision}:{patches[commit.id]}" for commit in change.commits)
-        for change in changes
-    }
+
+    def digest(commit: SeriesCommit) -> str:
+        return f"{commit.revision}:{patches[commit.id]}:{hashlib.sha256(os.fsencode(commit.message)).hexdigest()}"
+
+    return {change.id: " ".join(map(digest, change.commits)) for change in changes}
 
 
 class TargetMerger:

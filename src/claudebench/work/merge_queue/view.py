@@ -135,6 +135,12 @@ class SeriesView:
         return parents != expected or bool(self.removals)
 
     @property
+    def is_branch_intact(self) -> bool:
+        """Whether the published branch ends with exactly `commits`. The target may have moved since."""
+        children_parents = [*(commit.parent for commit in self.commits[1:]), self.tips.published]
+        return children_parents == [commit.id for commit in self.commits]
+
+    @property
     def base(self) -> WorkBase:
         """The series' tip as it is, even if it needs a rebuild."""
         return WorkBase(self.tips.landed or self.tips.target)

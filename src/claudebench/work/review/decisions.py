@@ -1,10 +1,11 @@
-"""The user's decisions about changes: allow, approve, reject, drop and merge.
+"""The user's decisions about changes: allow, approve, reword, reject, drop and merge.
 
 A drop and a merge each have a preview, which takes no lock. The queue thus keeps running while the user reads it.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -13,13 +14,14 @@ from claudebench.client.records.change import (
     ChangeOutcome,
     ChangeState,
     CheckResult,
+    CodeChange,
     LineComment,
     ScreeningFinding,
 )
 from claudebench.client.records.pull_request import PullRequestRecord, is_pull_series
 from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import to_utf8
-from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
+from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams, Stale
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.links import PULL_REQUESTS_COMMAND
 from claudebench.work.git.command import GitError
@@ -27,6 +29,7 @@ from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import WORK_COMMAND, ReviewRemarks, is_taken_over
+from claudebench.work.review.executor import reword_or_explain
 from claudebench.work.review.items import read_item
 from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
 from claudebench.work.review.status import UNFINISHED
@@ -122,6 +125,14 @@ class ReviewMerge(msgspec.Struct, rename="camel", kw_only=True):
     problem: str
 
 
+class ReviewRewording(msgspec.Struct, rename="camel"):
+    """The result of a new commit message. With `was_approved`, an approval has ended."""
+
+    id: str
+    subject: str
+    was_approved: bool
+
+
 class ReviewAllowance(msgspec.Struct, rename="camel", omit_defaults=True):
     """The findings that the user allows for a task's change."""
 
@@ -164,11 +175,57 @@ async def approve(client: Client, series: ReviewedSeries, name: str) -> None:
     in_git = series.unmerged.get(change.id)
     if not in_git:
         raise Conflict(f"Nothing was approved, because {change.name} {_explain_absence(series, change)}.")
+    client.change.approve(change.id, digest=await _agree_on_digest(series, change, in_git))
+
+
+async def _agree_on_digest(series: ReviewedSeries, change: NamedChange, in_git: SeriesChange) -> str:
+    """Return the digest of a change as `series` has it. If the server has another one, refresh the stored details."""
     digest = await digest_from_git(series.repository, in_git)
     if not change.record or change.record.digest != digest:
         async with series.landing.take_turn() as view:
             await series.landing.refresh_details(view, [change.id])
-    client.change.approve(change.id, digest=digest)
+    return digest
+
+
+def find_rewordable(client: Client, series: ReviewedSeries, name: str) -> SeriesChange:
+    """Return a change whose message the user can replace, or raise `Conflict` before they have written one."""
+    change = find_change(client, series, name)
+    record = change.record
+    if record and record.is_in_series and is_pull_series(record.series):
+        raise Conflict(
+            f"{change.name} is in a pull request. Edit its title and description on the forge. "
+            f"To replace the commit message too, type: claudebench task takeover {change.name} --submit -m MESSAGE"
+        )
+    if change.task and read_item(change.task).has_unfinished_work:
+        raise Conflict(
+            f"{change.name} is unfinished. To submit it with your message, type: "
+            f"claudebench task takeover {change.name} --submit -m MESSAGE"
+        )
+    in_git = series.unmerged.get(change.id)
+    if not in_git:
+        raise Conflict(f"{change.name} cannot be reworded, because it {_explain_absence(series, change)}.")
+    if not change.task:
+        raise Conflict(f"{change.name} belongs to no task; merge it, and then change its message with git")
+    if not in_git.record.accepts(in_git.revision):
+        raise Conflict(f"{change.name} is sent back; reword it when its revision has landed")
+    return in_git
+
+
+async def reword(client: Client, series: ReviewedSeries, in_git: SeriesChange, message: str) -> ReviewRewording:
+    """Replace a change's commit message. A running executor may be the one that does it."""
+    digest = await _agree_on_digest(series, find_change(client, series, in_git.name), in_git)
+    wanted = client.change.reword(in_git.id, digest=digest, message=message).new_message
+    assert wanted
+    while True:
+        with suppress(Stale):  # someone else has moved the branch, so start again from there
+            await reword_or_explain(series.repository, series.landing, in_git.id, wanted)
+            break
+    record = client.change.get(in_git.id)
+    if record.new_message or not record.is_accepted:
+        problem = record.new_message.problem if record.new_message else ""
+        reason = problem or f"It has changed meanwhile; to see how, type: claudebench review {in_git.name}"
+        raise Conflict(f"{in_git.name} is not reworded. {reason}")
+    return ReviewRewording(in_git.name, record.subject, was_approved=bool(in_git.record.approved_by))
 
 
 async def reject(
@@ -305,8 +362,17 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
     proposal = await series.merger.propose(view, change_ids)
     unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
     unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
-    warnings = {change.name: (await series.repository.describe(change)).warnings for change in proposal.changes}
+    warnings = {change.name: await _list_warnings(series, change) for change in proposal.changes}
     return MergePreview(proposal, unshown, warnings, unapproved)
+
+
+async def _list_warnings(series: ReviewedSeries, change: SeriesChange) -> list[str]:
+    """Return a change's risks, its agent's note and its refused calls."""
+    warnings = (await series.repository.describe(change)).warnings
+    stored = await series.landing.records.read_details(change.id) or CodeChange()
+    if stored.note:
+        warnings.append(f"note: {' '.join(stored.note.split())}")
+    return [*warnings, *(f"refused call: {call}" for call in stored.refused_calls)]
 
 
 async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> ReviewMerge:

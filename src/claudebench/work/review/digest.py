@@ -1,7 +1,8 @@
 """The digest to which an approval applies.
 
 The server derives it from the stored details, which the user reads. The executor derives it again from git. An agent
-can write the details, but if they misstate the changed lines, the two digests differ and nothing is merged.
+can write the details, but if they misstate the changed lines or the commit message, the two digests differ and
+nothing is merged.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def digest_revision(revision: int, details: CodeChange) -> str:
             _remove_layout(patch)
     digests = sorted((patch.commit_index, patch.digest) for patch in patches)
     files = [msgspec.structs.replace(file, added=0) if is_changelog(file.path) else file for file in details.files]
-    shown = (digests, details.is_diff_cut, files, details.warnings)
+    shown = (digests, details.is_diff_cut, files, details.warnings, details.message)
     return hashlib.sha256(msgspec.json.encode((revision, details.patch_digest, shown))).hexdigest()[:DIGEST_LENGTH]
 
 

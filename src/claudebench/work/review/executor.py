@@ -1,4 +1,4 @@
-"""The executor carries out the drops and merge requests that the dashboard records. The server runs no git.
+"""The executor carries out the drops, new messages and merges that the dashboard records. The server runs no git.
 
 It remembers nothing. Each pass compares the server's records with git, so the next executor continues after a kill.
 Executors take the series' turn before they read a request for the last time, so only one of them merges it.
@@ -22,11 +22,13 @@ from claudebench.work.merge_queue.target import TargetMerger
 from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, excerpt_output, fit, list_names, quote_output
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.review.repository import digest_from_git, read_reviewed_series
+from claudebench.work.review.rewording import ChangeRewording
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.records.change import NewMessage
     from claudebench.work.merge_queue.landing import LandingSeries
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesView
@@ -35,7 +37,7 @@ if TYPE_CHECKING:
 HEARTBEAT_S = 2.5
 LEASE_MS = 8_000  # how long the dashboard still counts on a killed executor
 LEAVE_WITHIN_S = 1.0
-EVENT_TYPES = ("change.merge_requested", "change.dropped", "change.landed")
+EVENT_TYPES = ("change.merge_requested", "change.reword_requested", "change.dropped", "change.landed")
 FAILURES = (ClaudeBenchError, GitError, MergeQueuePaused, OSError)
 
 
@@ -141,7 +143,7 @@ class DecisionExecutor:
             return True
         # A landing has no digest if the user has accepted a rejected change as it is.
         records = await self._landing.records.find([change_id])
-        return any(map(_lacks_digest, records.values()))
+        return any(_lacks_digest(record) or record.waiting_message for record in records.values())
 
     def _wake(self) -> None:
         self._is_idle.clear()
@@ -160,9 +162,12 @@ class DecisionPass:
         self._clone = landing.refs.local_series
 
     async def run(self) -> None:
-        """Merge what is requested, finish the drops, and correct the records that git contradicts."""
+        """Reword and merge what is requested, finish the drops, and correct the records that git contradicts."""
         _, records = await self._landing.records.list_open(self._landing.name)
-        # A merge comes first, because it also omits the dropped changes. That saves a check.
+        for record in records.values():
+            if record.waiting_message and record.waiting_message.by == self._lease.user:
+                await reword_or_explain(self._repository, self._landing, record.id, record.waiting_message)
+        # A merge precedes the drops, because it also omits the dropped changes. That saves a check.
         if requests := self._select_requests(records.values()):
             await self._merge_or_explain(requests)
         try:
@@ -198,7 +203,7 @@ class DecisionPass:
             except TEMPORARY_ERRORS:
                 raise
             except FAILURES as error:
-                problem = self._describe_failure(error)
+                problem = _describe_failure(self._repository, error)
                 await self._landing.records.finish_merge(_to_claims(requests), problem)
                 self._emit(ProgressEvent(ProgressKind.MERGE_FAILED, problem))
 
@@ -235,8 +240,8 @@ class DecisionPass:
         if altered:
             await self._landing.refresh_details(view, [record.id for record in altered])
             raise Conflict(
-                f"Nothing was merged, because the diff of {_name(altered)} has changed since you approved it. "
-                "Read and approve it again."
+                f"Nothing was merged, because the diff or the message of {_name(altered)} has changed since you "
+                "approved it. Read and approve it again."
             )
 
     async def _record_unpushed(self, series: ReviewedSeries) -> None:
@@ -249,11 +254,22 @@ class DecisionPass:
         problem = f"The change was merged, but your {self._repository.project.target} no longer has it."
         await self._landing.records.finish_merge(_to_claims(undone), problem)
 
-    def _describe_failure(self, error: Exception) -> str:
-        mask = self._repository.screener.mask
-        reason = fit(mask(error.message if isinstance(error, ClaudeBenchError) else str(error)), REASON_BYTES_MAX)
-        output = error.check.output if isinstance(error, MergeQueuePaused) and error.check else ""
-        return quote_output(reason, fit(excerpt_output(mask(output)), SHORT_BYTES_MAX, keep_end=True))
+
+async def reword_or_explain(repository: Repository, landing: LandingSeries, change_id: str, wanted: NewMessage) -> None:
+    """Give a change its new message, or end the request with the reason why that is impossible."""
+    try:
+        await ChangeRewording(repository, landing, change_id, wanted).run()
+    except TEMPORARY_ERRORS:
+        raise
+    except FAILURES as error:
+        await landing.records.finish_reword(change_id, wanted.text, _describe_failure(repository, error))
+
+
+def _describe_failure(repository: Repository, error: Exception) -> str:
+    mask = repository.screener.mask
+    reason = fit(mask(error.message if isinstance(error, ClaudeBenchError) else str(error)), REASON_BYTES_MAX)
+    output = error.check.output if isinstance(error, MergeQueuePaused) and error.check else ""
+    return quote_output(reason, fit(excerpt_output(mask(output)), SHORT_BYTES_MAX, keep_end=True))
 
 
 def _lacks_digest(record: ChangeRecord) -> bool:

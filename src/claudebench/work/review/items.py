@@ -26,6 +26,7 @@ from claudebench.client.records.change import (
 from claudebench.client.records.issue import ISSUE_LABEL, IssueRecord
 from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
 from claudebench.errors import count_noun
+from claudebench.work.commit_message import NEXT_MESSAGE, default_message, read_draft
 from claudebench.work.forge.issues.records import find_issues
 from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
@@ -38,6 +39,7 @@ from claudebench.work.review.status import (
     TaskDelivery,
     TaskFacts,
     TaskState,
+    choose_taking_command,
     derive_status,
     describe_obstacle,
 )
@@ -63,6 +65,8 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
 
     Args:
         id: the task's id, or else the change's.
+        text: the task's whole text.
+        subject: the subject of the landed commit, or else the start of `text`.
         status: None for a call of a function, and for a cancelled task without a change.
         task_status: '' without a task.
         is_listed: whether review lists it.
@@ -80,6 +84,7 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
     id: str = ""
     created_at: str = ""
     text: str = ""
+    subject: str = ""
     status: ChangeStatus | None = None
     task_status: str = ""
     is_listed: bool = False
@@ -114,6 +119,11 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
     def awaits_merge(self) -> bool:
         """Whether the change is finished and waits for a merge, here or on the forge."""
         return self.is_mergeable or self.status is ChangeStatus.PULL_REQUEST
+
+    @property
+    def has_unfinished_work(self) -> bool:
+        """Whether its worktree has work that the user can submit. Review then shows that, and no earlier revision."""
+        return bool(self.status and self.status.is_unfinished and self.worktree)
 
     @property
     def links(self) -> list[ForgeLink]:
@@ -170,6 +180,20 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         return notes
 
     @property
+    def marks(self) -> list[str]:
+        """The words with which a list shows that the change has a note or refused calls."""
+        change = self.change or CodeChange()
+        marks = ["note"] if change.note else []
+        if change.refused_calls:
+            marks.append(count_noun(len(change.refused_calls), "refused call"))
+        return marks
+
+    @property
+    def draft_message(self) -> str:
+        """The commit message as the user would edit it. The last commit's message describes the whole change."""
+        return read_draft(self.change.message.rpartition(NEXT_MESSAGE)[2]) if self.change else ""
+
+    @property
     def mask_note(self) -> str:
         """A sentence for a change whose message or diff may differ from its commit; otherwise ''."""
         if self.change and MASKED.search(f"{self.change.message or self.change.summary}\n{self.change.diff}"):
@@ -191,6 +215,9 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         commands = self.status.traits.commands if self.status else ()
         if self.awaits_revision and self.task_status not in UNFINISHED:  # no agent will revise it
             commands = (NextCommand.DROP, NextCommand.RETRY)
+        if self.status and self.status.is_unfinished:
+            answer, cancel = commands
+            commands = (answer, choose_taking_command(has_work=bool(self.worktree)), cancel)
         return [command for command in commands if self.task_status or command is NextCommand.DROP]
 
     def parse_diff(self) -> list[PatchFile]:
@@ -227,6 +254,10 @@ def read_item(task: Task | None, record: ChangeRecord | None = None, clone: Clon
         item.is_listed |= bool(status) and _has_left_work(task, facts.delivery, clone)
     if record:
         _add_record(item, record, clone)
+    if task and task.question and item.change:  # the note can begin with the question, which `detail` has
+        note = item.change.note.removeprefix(task.question.text).strip()
+        item.change = msgspec.structs.replace(item.change, note=note)
+    item.subject = (record.subject if record else "") or default_message(item.text)
     return item
 
 
@@ -298,6 +329,8 @@ def _add_task(item: ReviewItem, task: Task, delivery: TaskDelivery) -> None:
 
 def _describe_task(task: Task, status: ChangeStatus | None) -> str:
     """Return a task's question, error or obstacle."""
+    if task.question and status is ChangeStatus.PARTIAL:
+        return f"Left to do: {task.question.text}"
     if task.question:
         return task.question.text
     if status is ChangeStatus.FAILED:
@@ -340,6 +373,8 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the notes on why a change has its status."""
     if not item.task_status:
         yield "it belongs to no task"
+    if item.awaits_merge and item.change and item.change.is_from_user:
+        yield "a person has submitted it, not its agent"
     is_sent_back = record.state is ChangeState.REJECTED and not record.is_taken_over
     if is_sent_back and item.is_for_pull_request:  # by CI, a reviewer or the user
         cause = record.cause or record.reason.partition(old_sentences.CAUSE_END)[0]
@@ -378,6 +413,10 @@ def _describe_findings(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
 
 def _describe_next_step(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the notes on what the merge queue is doing with a change, or on what the user has to decide."""
+    if record.new_message and record.new_message.problem:
+        yield "your new commit message was refused"
+    elif record.new_message:
+        yield "your new commit message is not written yet"
     obstacle = describe_obstacle(record)
     if obstacle and item.task_status == "in_progress":
         yield f"it {obstacle}"

@@ -23,7 +23,7 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import LOCAL_LANDED_REF
 from claudebench.work.merge_queue.target import digest_changes
 from claudebench.work.merge_queue.view import SeriesChange
-from claudebench.work.model import DIFF_BYTES_MAX, read_metadata
+from claudebench.work.model import DIFF_BYTES_MAX, ReviewRemarks, read_metadata
 from claudebench.work.programs.budgets import TASKS_MAX
 from claudebench.work.review.diff.interdiff import interdiff
 from claudebench.work.review.items import TASK_STATUSES, CloneFacts, ReviewItem, add_forge_records, read_item
@@ -78,7 +78,7 @@ async def read_all(client: Client, series: ReviewedSeries | None, *, with_diffs:
         if not item.is_listed:
             continue
         needs_diff = with_diffs and item.awaits_merge
-        if series and change.id in series.unmerged:
+        if series and change.id in series.unmerged and not item.has_unfinished_work:
             in_git = series.unmerged[change.id]
             await _load_commits(series.repository, item, in_git, FULL_DIFF_BYTES_MAX if needs_diff else DIFF_BYTES_MAX)
         elif needs_diff:
@@ -100,7 +100,7 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
             await _load_stopped_work(series.repository, item, item.pull_request.target)
         return overview
     in_git = await _find_commits(series, change.record) if series and change.record else None
-    if series and in_git:
+    if series and in_git and not item.has_unfinished_work:
         await _load_commits(series.repository, item, in_git, FULL_DIFF_BYTES_MAX)
     elif series and item.branch:
         await _load_worktree_branch(series.repository, item)
@@ -189,6 +189,7 @@ async def _find_commits(series: ReviewedSeries, record: ChangeRecord) -> SeriesC
 
 async def _load_commits(repository: Repository, item: ReviewItem, change: SeriesChange, diff_bytes_max: int) -> None:
     _replace_content(item, await repository.describe(change, diff_bytes_max))
+    item.subject = to_utf8(change.commits[0].subject)
     item.commit = change.commits[-1].id
     item.revision = change.revision
     if not item.task_status:
@@ -218,11 +219,12 @@ async def _load_stopped_work(repository: Repository, item: ReviewItem, target: s
 
 
 def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
-    """Give an item the files and the diff from git. The stored check and agent are kept."""
+    """Give an item the files and the diff from git. What git does not have is kept."""
     if stored := item.change:
         in_git.check = stored.check
         in_git.summary = in_git.summary or stored.summary  # the stored one is masked
         in_git.set_author(stored.author)
+        ReviewRemarks.of(stored).add_to(in_git)
     item.change = in_git
 
 

@@ -17,6 +17,7 @@ from claudebench.work.forge.links import link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import TAKEN_OVER
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
+from claudebench.work.review.status import ChangeStatus
 from claudebench.work.review.waiting import ChangeGroup, MissingAgentQueue, RunSummary, count_waiting
 
 if TYPE_CHECKING:
@@ -95,6 +96,7 @@ class RunEndReporter:
             await self._client.change.end_run(
                 waiting=summary.waiting,
                 asking=summary.asking,
+                unfinished=summary.unfinished,
                 failed=summary.failed,
                 pull_requests=summary.pull_requests,
                 unopened=summary.unopened,
@@ -129,9 +131,11 @@ class RunEndReporter:
         failed = [task for task in problems.tasks if self._is_own(task.member)]
         unserved = [tasks for tasks in problems.unserved if self._is_own(tasks.member)]
         run_ms = (monotonic() - self._began_s) * 1000
+        unfinished = sum(ChangeStatus(task.status).is_unfinished for task in asking)
         summary = RunSummary(
             waiting=count_waiting(msgspec.convert(groups, list[ChangeGroup], from_attributes=True)),
-            asking=sum(task.question.kind != TAKEN_OVER for task in asking),
+            asking=sum(task.question.kind != TAKEN_OVER for task in asking) - unfinished,
+            unfinished=unfinished,
             failed=sum(task.age_ms <= run_ms for task in failed),
             pull_requests=sum(bool(record.number) for record in pull_requests),
             unopened=sum(not record.number for record in pull_requests),

@@ -72,6 +72,11 @@ class ChangeStatus(StrEnum):
         """The status under which review lists and counts it."""
         return self.traits.listed_under or self
 
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether its agent has ended without completing the work. The user continues it, or takes it as it is."""
+        return self in {ChangeStatus.PARTIAL, ChangeStatus.NO_REPORT}
+
     def describe_count(self, count: int) -> str:
         """Return a text such as `1 asks you` or `2 ask you`."""
         return f"{count} {self.words if count == 1 else self.traits.plural or self.words}"
@@ -91,6 +96,11 @@ class NextCommand(StrEnum):
     SUBMIT = "task takeover {id} --submit"
     HAND_BACK = "task takeover {id} --hand-back"
     RAISE_BUDGET = "budget raise {id}"
+
+
+def choose_taking_command(*, has_work: bool) -> NextCommand:
+    """Return the command that takes an unfinished task as it is. Without work in a worktree, nothing can land."""
+    return NextCommand.SUBMIT if has_work else NextCommand.ACCEPT
 
 
 class StatusTraits(NamedTuple):
@@ -115,7 +125,7 @@ class StatusTraits(NamedTuple):
 
 _REVIEW = (NextCommand.REJECT, NextCommand.DROP)
 _DECIDE = (NextCommand.DROP, NextCommand.REJECT)
-_UNFINISHED_WORK = (NextCommand.ANSWER, NextCommand.SUBMIT, NextCommand.CANCEL)
+_UNFINISHED_WORK = (NextCommand.ANSWER, NextCommand.CANCEL)  # `choose_taking_command` gives a third
 STATUS_TABLE = {
     ChangeStatus.LANDED: StatusTraits("landed", _REVIEW, waits_for_review=True),
     ChangeStatus.APPROVED: StatusTraits("approved", _REVIEW, listed_under=ChangeStatus.LANDED, waits_for_review=True),

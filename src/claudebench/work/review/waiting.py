@@ -61,6 +61,7 @@ class RunSummary(msgspec.Struct, rename="camel", frozen=True, forbid_unknown_fie
 
     waiting: Annotated[RunCount, Meta(description="Changes that wait for review")] = 0
     asking: Annotated[RunCount, Meta(description="Tasks that wait for an answer")] = 0
+    unfinished: Annotated[RunCount, Meta(description="Tasks whose agents have done a part, or have not reported")] = 0
     failed: Annotated[RunCount, Meta(description="Tasks that failed during the run")] = 0
     pull_requests: Annotated[RunCount, Meta(description="Open pull requests")] = 0
     unopened: Annotated[RunCount, Meta(description="Finished tasks whose pull request is not opened yet")] = 0
@@ -72,6 +73,10 @@ class RunSummary(msgspec.Struct, rename="camel", frozen=True, forbid_unknown_fie
             clauses.append(describe_waiting(self.waiting))
         if self.asking:
             clauses.append(f"{count_noun(self.asking, 'task')} {'needs' if self.asking == 1 else 'need'} your answer")
+        if self.unfinished:
+            clauses.append(
+                f"{count_noun(self.unfinished, 'task')} {'is' if self.unfinished == 1 else 'are'} unfinished"
+            )
         if self.failed:
             clauses.append(f"{count_noun(self.failed, 'task')} failed")
         next_step = f"; type: {REVIEW_COMMAND}" if clauses else ""

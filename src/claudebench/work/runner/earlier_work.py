@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.client.worker.job import to_utf8
+from claudebench.work.commit_message import default_message, read_draft
+from claudebench.work.merge_queue.history import read_commits
+
 if TYPE_CHECKING:
     from claudebench.client.records.change import ChangeRecord
     from claudebench.work.merge_queue.history import SeriesCommit
@@ -13,12 +17,21 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.worktrees import Worktree
 
 
-def inherit_conversation(repository: Repository, worktree: Worktree, change: ChangeRecord) -> None:
-    """Give a new worktree the conversation and commit message of the one that was removed when its change landed."""
+async def inherit_earlier_work(repository: Repository, worktree: Worktree, change: ChangeRecord) -> None:
+    """Give a new worktree the conversation of the one that was removed, and any worktree the landed commit message."""
     state = worktree.state
     last_state = repository.conversations.get(change.id)
     if last_state and not state.agent and not state.takeover_start:
         state.inherit(last_state)
+    if change.landed_revision <= change.dropped_revision:
+        return
+    # Git has the message as the user may have edited it in review, also in another clone.
+    for commit in await read_commits(repository.git, change.commits[-1:]):
+        message = read_draft(to_utf8(commit.message))
+        is_only_task_text = message == default_message(state.request)  # that follows an edit of the task
+        if message != state.landed_message and not is_only_task_text:
+            state.message = message
+        state.landed_message = message
 
 
 async def exclude_old_work(worktree: Worktree, change: ChangeRecord) -> None:

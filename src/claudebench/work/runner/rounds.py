@@ -33,6 +33,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import (
     QUESTION_BYTES_MAX,
     REASON_BYTES_MAX,
+    ReviewRemarks,
     Revision,
     RoundPhase,
     TaskStage,
@@ -60,6 +61,7 @@ from claudebench.work.runner.user_work import describe_return
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused
 
 if TYPE_CHECKING:
+    from claudebench.client.records.change import ChangeAuthor
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.view import WorkBase
     from claudebench.work.model import Feedback, Snapshot
@@ -97,6 +99,7 @@ class TaskRounds:
         self._state = worktree.state
         self._contested: RepairHold | None = None  # set if the next round needs a repair turn
         self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
+        self._evicted_author: ChangeAuthor | None = None  # their author, until an agent runs
         has_target_conflicts = worktree.base == base.commit and bool(base.conflicts)  # only in a pull request
         self._is_at_tip = worktree.is_new and not has_target_conflicts
         self._is_conflict_reported = has_target_conflicts  # by the poller
@@ -157,6 +160,9 @@ class TaskRounds:
         if self._evicted and not is_resubmitted and not change.awaits_revision:
             # It may well apply and pass again, so no agent runs before it has been tried.
             state.message = without_task_trailer(self._evicted[-1].message)
+            if change.details:
+                state.restore_remarks(ReviewRemarks.of(change.details))
+                self._evicted_author = change.details.author
             state.finish_work(state.request or self._attempt.request, change.rejections)
             self._enter(RoundPhase.SUBMIT)
         if is_allowed(state, change):
@@ -206,6 +212,7 @@ class TaskRounds:
             conflicts = self._state.feedback.get("files")
             reason = fit(f"has a conflict in {list_names(conflicts)}", REASON_BYTES_MAX) if conflicts else ""
             await attempt.update_change(ChangeState.WORKING, reason=reason, is_repair=is_repair or bool(conflicts))
+            self._evicted_author = None
             await run_agent(attempt, self._worktree)
         self._worktree.clear_stale_manifests()
         self._state.finish_work(attempt.request, attempt.change.rejections)
@@ -361,6 +368,7 @@ class TaskRounds:
         self._worktree.save_state()
         if self._is_empty(snapshot) and not self._state.shown_conflicts:
             return LandingVerdict("unchanged")
+        self._repository.conversations.put(attempt.change.id, self._state)  # for `describe_missed_landing`
         submission = RevisionSubmission(
             task_id=self._job.id,
             epoch=self._job.epoch,
@@ -369,7 +377,7 @@ class TaskRounds:
             snapshot=snapshot,
             message=revision.message,
             follow_up_message=revision.follow_up_message,
-            author=self._state.author,
+            author=self._evicted_author or self._state.author,
             remarks=self._state.remarks,
             hooks=self._hook_titles,
             shown_conflicts=self._state.shown_conflicts,

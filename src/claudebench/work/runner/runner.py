@@ -29,7 +29,7 @@ from claudebench.work.model import (
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.runner.attempt import CodingAttempt, read_change
-from claudebench.work.runner.earlier_work import inherit_conversation
+from claudebench.work.runner.earlier_work import inherit_earlier_work
 from claudebench.work.runner.queues import LandingRoute, PullRequestMode, SeriesQueues
 from claudebench.work.runner.rounds import TaskRounds
 from claudebench.work.runner.user_work import returning_to_user
@@ -229,7 +229,7 @@ class MergeQueueRunner:
                 series_refs=attempt.series.refs.branch_refs,
             ) as worktree:
                 await attempt.save_metadata(WorkerMetadata(worktree=worktree.describe_for_guard(job.epoch)))
-                inherit_conversation(self.repository, worktree, earlier)
+                await inherit_earlier_work(self.repository, worktree, earlier)
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree, base).run()
                 await attempt.reload_change()

@@ -35,6 +35,11 @@ class SetupFailed(Exception):
         self.output = output
         self.timed_out = timed_out
 
+    @property
+    def result(self) -> CheckResult:
+        """The failure as the result of a check."""
+        return CheckResult("failed", self.command, output=self.output, timed_out=self.timed_out)
+
 
 class CheckAborted(Exception):
     """The check was ended early, because nobody needs its result. It has neither passed nor failed."""

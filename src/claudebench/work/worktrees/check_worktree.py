@@ -91,12 +91,8 @@ async def try_setup(files: WorktreeDirectory, commit: str, on_output: Callable[[
     try:
         await files.set_up("", await files.checkout.included_files(), task_files=[], on_output=on_output)
     except SetupFailed as error:
-        return _describe_failure(error)
+        return error.result
     return CheckResult("unchecked")
-
-
-def _describe_failure(error: SetupFailed) -> CheckResult:
-    return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
 
 
 async def _run_unless_aborted(
@@ -126,7 +122,7 @@ async def _set_up(
     try:
         await files.set_up("", included, task_files=[], on_output=on_output)
     except SetupFailed as error:
-        return _describe_failure(error)
+        return error.result
     if files.project.setup:
         if changed := [file.path for file in await tracked.compare() if file.is_modified]:
             return await tracked.fail(CheckResult("failed", files.project.setup), changed, SETUP_CHANGED_FILES)

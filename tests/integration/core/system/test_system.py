@@ -268,6 +268,7 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
         "change.merge_failed",
     ),
     ("change.finish_drop", {"series": "s", "term": 1, "id": "a" * 12}, "change.merge_failed"),  # nothing is dropped
+    ("change.finish_reword", {"id": "a" * 12, "message": "m"}, "change.merge_failed"),  # nothing is requested
     ("change.end_run", {"summary": {}}, "change.run_ended"),
     ("task.complete", {"id": "t-1", "instanceId": "w"}, "task.completed"),
     ("task.claim", {"instanceId": "w"}, "task.claimed"),

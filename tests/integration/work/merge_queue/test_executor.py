@@ -146,6 +146,47 @@ async def test_the_next_executor_continues_after_a_crash(shop: Shop) -> None:
     assert await shop.states("t-2") == ("merged", "completed")
 
 
+@pytest.mark.parametrize("crash_before", ["change.confirm", "change.record", "change.finish_reword"])
+async def test_a_new_message_is_written_after_a_crash(team: Team, crash_before: str) -> None:
+    """Another clone finishes it without a check, although the target has moved. Only that change's approval ends."""
+    await team.one.land_each("a", "b")
+    for name in ("t-1", "t-2"):
+        await team.one.client.call("change.approve", **await _read(team.one, name))
+    moved = team.one.commit_on(team.one.git("rev-parse", "main"), {"moved": "yes"})
+    team.one.git("push", "origin", f"{moved}:refs/heads/main")
+    await team.one.client.call("change.reword", **await _read(team.one, "t-1"), message="Name it better")
+    with pytest.raises(Conflict, match="does not have its new commit message yet"):
+        await team.one.client.call("change.approve", **await _read(team.one, "t-1"))
+    team.one.checks.clear()
+    team.one.crash_before = crash_before
+    for shop in (team.one, team.two):
+        await _execute(shop)
+
+    first, second = await team.two.change("t-1"), await team.two.change("t-2")
+    assert not team.one.crash_before
+    assert not team.one.checks + team.two.checks
+    assert (
+        team.two.git("log", "-1", "--format=%B", f"origin/{LANDED}^") == f"Name it better\n\nTask: t-1 ({first.id}.1)"
+    )
+    assert (first.subject, first.new_message, first.approved_by) == ("Name it better", None, "")
+    assert second.approved_by
+    assert second.commits == [team.two.git("rev-parse", f"origin/{LANDED}")]
+
+
+async def test_an_approval_covers_the_commit_message(shop: Shop) -> None:
+    """Nothing is merged if the stored message, which the user has read, is not the commit's."""
+    await shop.land_each("a")
+    async with shop.landing.take_turn() as view:
+        [change] = view.changes.values()
+        forged = change.outcome(ChangeState.LANDED)
+        forged.details = await shop.repository.describe_for_record(change)
+        forged.details.message = "Something harmless"
+        await shop.landing.records.record([forged])
+    await _request_merge(shop, "t-1")
+    await _execute(shop)
+    assert shop.log("main") == []
+
+
 async def test_only_one_clone_merges_a_shared_change(team: Team) -> None:
     """After a crash, another clone does not merge again. The record is unpushed for as long as the target has it."""
     await team.one.land_each("a")

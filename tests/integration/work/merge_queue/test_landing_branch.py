@@ -15,7 +15,7 @@ from claudebench.base.machine.project import Project
 from claudebench.errors import Stale
 from claudebench.work.commit_message import default_message, write_message
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
-from claudebench.work.model import LANDED
+from claudebench.work.model import LANDED, RoundState
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -79,6 +79,23 @@ async def test_a_task_lands_once_after_a_crash(shop: Shop, command: str) -> None
     assert await shop.submit_for_kinds(first) == ["landed"]
     assert (shop.log(), shop.checks) == (["t-1"], ["t-1"])
     assert await shop.states("t-1") == ("landed", "completed")
+
+
+async def test_a_note_survives_a_crash_and_a_moved_target(shop: Shop) -> None:
+    """Git has no note, so the clone that has submitted the change supplies it if the landing was not recorded."""
+    (first,) = await shop.write_each("x")
+    state = RoundState(agent="claude", note="Not measured", refused_calls=["rm -rf /"], revision=first.revision)
+    shop.repository.conversations.put(first.change_id, state)
+    shop.crash_before = "change.record"
+    with pytest.raises(Crash):
+        await shop.submit(first)
+    shop.restart()
+    await shop.tip()
+    commit_files(shop.path, {"moved": "yes"})
+    await shop.tip()
+    details = (await shop.change("t-1")).details
+    assert details
+    assert (details.agent, details.note, details.refused_calls) == ("claude", "Not measured", ["rm -rf /"])
 
 
 async def test_a_task_with_two_workers_lands_once(shop: Shop) -> None:

@@ -92,6 +92,21 @@ def test_an_agents_text_has_no_effect(text: str) -> None:
     assert not re.search(r"(?im)@ada|<!--|^/|- \[x|(fixes|closes|resolved):?\s+(#|acme|http|GH)", markdown + html)
 
 
+@for_each_row("text", ATTACKS)
+def test_a_note_and_a_refused_call_have_no_effect(text: str) -> None:
+    """Both stay inside one quotation, apart from the commit message."""
+    details = CodeChange(note=f"{text}\n\n/home/ada/shop.worktrees/t-1/app.py", refused_calls=[text])
+    description = describe_changes("Subject", [DescribedChange("Subject\n\nBody.", details)], "")
+    html = MarkdownIt().render(f"{description.warnings}\n\nEND")
+
+    assert description.summary == "Body."
+    assert set(re.findall(r"<(\w+)", html)) <= {"blockquote", "strong", "p", "pre", "code", "ul", "li"}
+    assert html.count("<blockquote>") == 1
+    assert html.endswith("</blockquote>\n<p>END</p>\n")
+    assert "<p>app.py</p>" in html or "\napp.py\n" in html
+    assert not re.search(r"(?im)@ada|<!--|^/|(fixes|closes|resolved):?\s+(#|acme|http|GH)", description.warnings)
+
+
 def test_ordinary_text_stays_readable() -> None:
     """Wrapped lines are joined, and lists, code and links keep their form."""
     line = "Durations such as `<5m>` are parsed by parse_duration, so that nobody"

@@ -188,7 +188,7 @@ class TaskAnswerRequest(TaskRequest):
     id: Id
     text: Annotated[Message | None, Meta(description="The answer, which the next agent reads")] = None
     accept: Annotated[
-        bool, Meta(description="Complete a task whose agent has changed nothing, or withdraw a rejection")
+        bool, Meta(description="Complete a task whose agent has left no change, or withdraw a rejection")
     ] = False
     without_work: Annotated[
         bool, Meta(description="With `accept`: complete a task that is taken over, without the work in its worktree")

@@ -175,15 +175,23 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
     if asking_agents := len(awaiting_approval) + len(attention.asking_agents):
         waits = "waits" if asking_agents == 1 else "wait"
         yield f"{count_noun(asking_agents, 'agent')} {'waited' if is_past else waits} for your answer"
-    if taken_over := sum(task.status is ChangeStatus.TAKEN_OVER for task in problems.asking):
-        yield f"{count_noun(taken_over, 'task')} {_to_be(taken_over, is_past=is_past)} taken over"
-    if issues := sum(task.status is ChangeStatus.OUTSIDER for task in problems.asking):
-        yield f"{count_noun(issues, 'issue')} {_to_be(issues, is_past=is_past)} waiting for your approval"
-    if asking_tasks := len(problems.asking) - at_budget - taken_over - issues:
-        has = "has" if asking_tasks == 1 else "have"
-        yield f"{count_noun(asking_tasks, 'task')} {'had' if is_past else has} a question"
+    statuses = [task.status for task in problems.asking if task.status is not ChangeStatus.OVER_BUDGET]
+    yield from _describe_asking(statuses, is_past=is_past)
     if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):
         yield f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files"
+
+
+def _describe_asking(statuses: Sequence[ChangeStatus], *, is_past: bool) -> Iterator[str]:
+    """Yield the clauses about the tasks that have a question."""
+    if taken_over := statuses.count(ChangeStatus.TAKEN_OVER):
+        yield f"{count_noun(taken_over, 'task')} {_to_be(taken_over, is_past=is_past)} taken over"
+    if issues := statuses.count(ChangeStatus.OUTSIDER):
+        yield f"{count_noun(issues, 'issue')} {_to_be(issues, is_past=is_past)} waiting for your approval"
+    if unfinished := sum(status.is_unfinished for status in statuses):
+        yield f"{count_noun(unfinished, 'task')} {_to_be(unfinished, is_past=is_past)} unfinished"
+    if asking_tasks := len(statuses) - taken_over - issues - unfinished:
+        has = "has" if asking_tasks == 1 else "have"
+        yield f"{count_noun(asking_tasks, 'task')} {'had' if is_past else has} a question"
 
 
 def _describe_failures(attention: Attention, *, is_past: bool) -> Iterator[str]:

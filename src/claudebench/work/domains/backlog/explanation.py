@@ -26,12 +26,19 @@ from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.errors import NotFound, join_names
 from claudebench.work.model import WORK_COMMAND
-from claudebench.work.review.status import ChangeStatus, TaskFacts, derive_status, describe_obstacle
+from claudebench.work.review.status import (
+    ChangeStatus,
+    TaskFacts,
+    choose_taking_command,
+    derive_status,
+    describe_obstacle,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from claudebench.core.cluster.halts import Halt
+    from claudebench.core.domains.tasks.model import TaskQuestion
     from claudebench.core.store.connection import Connection
 
 EXPLAIN = LuaScript(__package__, "explain")
@@ -121,6 +128,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     before: int = 0  # the number of more urgent tasks
     is_placed: bool = False  # the scheduler reserved the task
     question: str = ""
+    has_work: bool = False  # an asking task has work that has not landed
     pause: str = ""  # why the first of `instances` is paused
     member: str = ""
     agent: str = ""  # the agent and model that the task has chosen
@@ -244,8 +252,20 @@ def _explain_question(task_id: str, facts: TaskReason) -> Explanation:
         return Explanation(question.text, f"claudebench review allow {task_id}")
     if question.kind == "budget":
         return Explanation("It has used up its budget.", f"claudebench budget raise {task_id}")
+    if question.kind in {"partial", "no report"}:
+        return _explain_unfinished(task_id, question, has_work=facts.has_work)
     text = f"{question.by} has changed nothing. Accept that, or answer with a text. It wrote: {question.text}"
     return Explanation(text, f"claudebench task answer {task_id} --accept")
+
+
+def _explain_unfinished(task_id: str, question: TaskQuestion, *, has_work: bool) -> Explanation:
+    command = choose_taking_command(has_work=has_work).format(id=task_id)
+    choice = f"Answer to let it continue, or take it as it is with `claudebench {command}`."
+    if question.kind == "partial":
+        text = f"Its agent has done only a part. {choice} Left to do: {question.text}"
+    else:
+        text = f"Its agent has ended without a report. {choice} {question.text}"
+    return Explanation(text, f"claudebench task answer {task_id} TEXT")
 
 
 def _explain_delay(_: str, facts: TaskReason) -> Explanation:

@@ -62,8 +62,8 @@ class FailedTask(msgspec.Struct, rename="camel", omit_defaults=True):
     member: str = ""
 
 
-class AskingTask(msgspec.Struct, omit_defaults=True):
-    """A task that waits for `task.answer`."""
+class AskingTask(msgspec.Struct, rename="camel", omit_defaults=True):
+    """A task that waits for `task.answer`. With `hasWork`, it has work that has not landed."""
 
     workspace: str
     id: str
@@ -72,6 +72,7 @@ class AskingTask(msgspec.Struct, omit_defaults=True):
     question: TaskQuestion
     status: ChangeStatus
     member: str = ""
+    has_work: bool = False
 
 
 class OpenCircuit(msgspec.Struct, rename="camel"):
@@ -228,10 +229,12 @@ def _group_changes(workspace: str, changes: list[OpenChangeFacts]) -> list[Chang
 
 
 def _asking_task(workspace: str, n: int, epoch: int, member: bytes, *rest: Any) -> AskingTask:
-    has_findings, text, packed_question = rest
+    has_findings, has_work, text, packed_question = rest
     question = read_question(packed_question)
     status = derive_question_status(question.kind, has_findings=bool(has_findings))
-    return AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), question, status, member.decode())
+    return AskingTask(
+        workspace, f"t-{n}", epoch, read_text_start(text), question, status, member.decode(), bool(has_work)
+    )
 
 
 def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes, *rest: Any) -> FailedTask:

@@ -47,6 +47,9 @@ EVENTS = (
     ),
     EventType("change.approved", "the user approved a revision", ChangeTransition),
     EventType("change.unapproved", "the user withdrew an approval", ChangeTransition),
+    EventType("change.reword_requested", "the user wrote a new commit message for a change", ChangeTransition),
+    EventType("change.reworded", "the commits of a change received the user's message", ChangeTransition),
+    EventType("change.reword_failed", "the user's commit message was refused", ChangeTransition),
     EventType("change.merge_requested", "the user requested the merge of an approved revision", ChangeTransition),
     EventType("change.merge_failed", "a requested merge did not happen", ChangeTransition),
     EventType("change.merged_locally", "a revision reached a local target, and is not pushed yet", ChangeTransition),
@@ -163,9 +166,18 @@ async def request_merge(
     return context.record_change(await changes.request_merge(context.origin(), request))
 
 
+@handler("change.reword", right="person")
+async def reword(request: model.ChangeRewordRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
+    """Request another commit message for a landed change. The user's executor writes it, now or when it starts.
+
+    This ends the approval. No agent and no check runs.
+    """
+    return context.record_change(await changes.reword(context.origin(), request))
+
+
 @handler("change.heartbeat", right="work", changes=False)
 async def heartbeat(request: model.ChangeHeartbeatRequest, context: Context, changes: ChangeStore) -> ExecutorLease:
-    """Report that an executor is alive: a process that carries out its user's drops and merge requests."""
+    """Report that an executor is alive: a process that carries out its user's drops, new messages and merges."""
     return await changes.heartbeat(context.origin(), request)
 
 
@@ -177,6 +189,14 @@ async def finish_merge(
     return context.record_change(await changes.finish_merge(context.origin(), request))
 
 
+@handler("change.finish_reword", right="work", idempotent=True)
+async def finish_reword(
+    request: model.ChangeFinishRewordRequest, context: Context, changes: ChangeStore
+) -> model.ChangeFinishResult:
+    """Record that a change has the commit message that the caller's user has requested, or why it does not."""
+    return context.record_change(await changes.finish_reword(context.origin(), request))
+
+
 @handler("change.finish_drop", right="work", idempotent=True)
 async def finish_drop(
     request: model.ChangeFinishDropRequest, context: Context, changes: ChangeStore
@@ -186,6 +206,6 @@ async def finish_drop(
 
 
 COMMANDS = (
-    get, list_, update, begin_rebuild, confirm, record, reject, drop, allow, approve, request_merge, heartbeat,
-    finish_merge, finish_drop,
+    get, list_, update, begin_rebuild, confirm, record, reject, drop, allow, approve, request_merge, reword,
+    heartbeat, finish_merge, finish_reword, finish_drop,
 )  # fmt: skip

@@ -44,6 +44,9 @@ APPROVED = (*LANDED, ("change.approve", REVIEWED))
 CLONE = "clone/7c1e09b2d4a6f358"
 HEARTBEAT = {"series": SERIES, "executor": "3fa85f64", "clone": CLONE, "target": "main", "leaseMs": 8_000}
 FINISH_MERGE = {"series": SERIES, "clone": CLONE, "revisions": CONFIRM["revisions"]}
+MESSAGE = "docs: add the release notes"
+REWORD = REVIEWED | {"message": MESSAGE}
+FINISH_REWORD = {"id": ID, "message": MESSAGE}
 FINISH_DROP = {"series": SERIES, "term": 1, "id": ID, "isMerged": False}
 ASSIGN = {"taskId": "t-1", "epoch": 1, "repository": "github.com/acme/shop", "target": "main"}
 ASSIGNED = (*CLAIMED, ("pull_request.assign", ASSIGN))
@@ -57,9 +60,9 @@ _QUEUED = to_builtins(_RECORD) | {"state": "queued", "revision": 1}
 _REJECTED = _QUEUED | {"state": "rejected", "rejectedRevision": 1, "rejections": 1, "reason": REJECT["reason"]}
 _DROPPED = _QUEUED | {"state": "dropped", "removedRevision": 1, "droppedRevision": 1, "rejections": 1}
 _ALLOWED = _QUEUED | {"state": "working", "allowed": [FINDING]}
-_APPROVED = (
-    OUTCOME | REVIEWED | {"series": SERIES, "landedRevision": 1, "approvedBy": "owner", "updatedAt": _RECORD.updated_at}
-)
+_LANDED = OUTCOME | REVIEWED | {"series": SERIES, "landedRevision": 1, "updatedAt": _RECORD.updated_at}
+_APPROVED = _LANDED | {"approvedBy": "owner"}
+_REWORDING = _LANDED | {"newMessage": {"text": MESSAGE, "by": "owner"}}
 _LEASE = {"user": "owner", "mergeClone": CLONE, "position": "1-1"}
 _SERIES = {"name": SERIES, "term": 1}
 _UNOPENED = {
@@ -113,6 +116,12 @@ EXAMPLES = {
         (Example("the only executor", HEARTBEAT, _LEASE, given=LANDED),), errors=(LimitReached,)
     ),
     "change.finish_merge": CommandDocs((Example("merged, not pushed", FINISH_MERGE, {}, given=APPROVED),)),
+    "change.reword": CommandDocs(
+        (Example("a landed change", REWORD, _REWORDING, given=LANDED),), errors=(NotFound, Conflict)
+    ),
+    "change.finish_reword": CommandDocs(
+        (Example("it is written", FINISH_REWORD, {}, given=(*LANDED, ("change.reword", REWORD))),)
+    ),
     "change.finish_drop": CommandDocs(
         (Example("an unmerged change", FINISH_DROP, {}, given=(*LANDED, ("change.drop", REVIEWED))),), errors=(Stale,)
     ),

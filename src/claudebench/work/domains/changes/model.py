@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from claudebench.base.secrets.redaction import masked
 from claudebench.client.records.change import (
     FINDINGS_MAX,
     LINE_COMMENTS_MAX,
@@ -26,6 +27,7 @@ from claudebench.client.records.change import (
 )
 from claudebench.core.domains.tasks.model import MESSAGE_MAX, Id, TaskId
 from claudebench.core.rpc.envelope import InstanceId
+from claudebench.work.model import SUMMARY_BYTES_MAX, fit
 
 IDS_MAX = 1_000  # in one call
 OUTCOME_STATES = (
@@ -51,6 +53,7 @@ WrittenSeries = Annotated[
 Term = Annotated[int, Meta(ge=1, le=2**53, description="The term that `change.begin_rebuild` returned")]
 Count = Annotated[int, Meta(ge=0, le=2**53)]
 ChangeDigest = Annotated[str, Meta(max_length=64, description="The change's `digest` when the user read it")]
+CommitMessageText = Annotated[str, Meta(max_length=SUMMARY_BYTES_MAX)]
 CloneName = Annotated[str, Meta(max_length=64, description="Identifies the caller's clone of the repository")]
 PageCursor = Annotated[str, Meta(pattern=r"^[0-9]{1,14}$(?!\n)", extra={"form": "the nextCursor of the previous page"})]
 
@@ -196,6 +199,20 @@ class ChangeMergeRequest(ChangeRequest):
     changes: Annotated[list[ReviewedChange], Meta(max_length=IDS_MAX, description="The approved changes to merge")]
 
 
+class ChangeRewordRequest(ChangeRequest):
+    id: ChangeOrTaskId
+    digest: ChangeDigest
+    message: Annotated[CommitMessageText, Meta(description="The commit message, without the `Task` trailer")]
+
+    def __post_init__(self) -> None:
+        if not self.message.strip():
+            raise ValueError("The commit message is empty; write at least a subject")
+        if fit(self.message, SUMMARY_BYTES_MAX) != self.message:
+            raise ValueError(f"The commit message has more than {SUMMARY_BYTES_MAX} bytes; shorten it")
+        if masked(self.message) != self.message:  # a masked message would be committed with `***`
+            raise ValueError("The commit message seems to have a secret; leave that out")
+
+
 class ChangeHeartbeatRequest(ChangeRequest):
     series: WrittenSeries
     executor: Annotated[str, Meta(min_length=1, max_length=64, description="A random id of the calling process")]
@@ -211,6 +228,12 @@ class ChangeFinishMergeRequest(ChangeRequest):
     problem: Annotated[
         str, Meta(description="Why the local target lacks them; a long text is shortened. Empty if it has them")
     ] = ""
+
+
+class ChangeFinishRewordRequest(ChangeRequest):
+    id: Annotated[ChangeId, Meta(description="Id of the change")]
+    message: Annotated[CommitMessageText, Meta(description="The requested text. A request for another one stays")]
+    problem: Annotated[str, Meta(description="Why the commits lack it; a long text is shortened. Empty if not")] = ""
 
 
 class ChangeFinishDropRequest(ChangeRequest):

@@ -20,6 +20,7 @@ from claudebench.client.records.change import (
     CodeChange,
     ExecutorLease,
     LineComment,
+    NewMessage,
     ScreeningFinding,
     SeriesRecord,
 )
@@ -49,14 +50,16 @@ DROP = LuaScript(__package__, "drop")
 ALLOW = LuaScript(__package__, "allow")
 APPROVE = LuaScript(__package__, "approve")
 REQUEST_MERGE = LuaScript(__package__, "request_merge")
+REWORD = LuaScript(__package__, "reword")
 HEARTBEAT = LuaScript(__package__, "heartbeat")
 FINISH_MERGE = LuaScript(__package__, "finish_merge")
+FINISH_REWORD = LuaScript(__package__, "finish_reword")
 FINISH_DROP = LuaScript(__package__, "finish_drop")
 SCRIPTS = (
-    GET, LIST, MEASURE, UPDATE, BEGIN_REBUILD, CONFIRM, RECORD, REJECT, DROP, ALLOW, APPROVE, REQUEST_MERGE, HEARTBEAT,
-    FINISH_MERGE, FINISH_DROP,
+    GET, LIST, MEASURE, UPDATE, BEGIN_REBUILD, CONFIRM, RECORD, REJECT, DROP, ALLOW, APPROVE, REQUEST_MERGE, REWORD,
+    HEARTBEAT, FINISH_MERGE, FINISH_REWORD, FINISH_DROP,
 )  # fmt: skip
-DETAILS_BYTES_MAX = 65_536  # without the diff
+DETAILS_BYTES_MAX = 98_304  # without the diff; the limits in work/model.py add up to less
 TITLE_MAX = 500  # characters
 COMMITS_MAX = 100
 CHECK_MAX_S = 7 * 86_400  # keeps an invented duration from overflowing the total
@@ -71,6 +74,7 @@ class PackedDetails(msgspec.Struct):
     check_ms: int
     batch: str
     digest: str | None  # of a landed revision
+    subject: str | None  # of a landed revision
 
 
 class PackedUpdate(msgspec.Struct):
@@ -211,6 +215,10 @@ class ChangeStore:
         position, user = await self.connection.change(REQUEST_MERGE, origin, _pack(request.changes))
         return Change(position.decode(), model.ChangeMergeResult(user.decode()))
 
+    async def reword(self, origin: Origin, request: model.ChangeRewordRequest) -> Change[ChangeRecord]:
+        position, record = await self.connection.change(REWORD, origin, request.id, request.digest, request.message)
+        return Change(position.decode(), _read_record(record))
+
     async def heartbeat(self, origin: Origin, request: model.ChangeHeartbeatRequest) -> ExecutorLease:
         arguments = (request.series, request.executor, request.clone, request.target, request.lease_ms)
         position, user, clone = await self.connection.change(HEARTBEAT, origin, *arguments)
@@ -221,6 +229,13 @@ class ChangeStore:
     ) -> Change[model.ChangeFinishResult]:
         arguments = (request.series, request.clone, request.problem[:MESSAGE_MAX], _pack(request.revisions))
         [position] = await self.connection.change(FINISH_MERGE, origin, *arguments)
+        return Change(position.decode(), model.ChangeFinishResult())
+
+    async def finish_reword(
+        self, origin: Origin, request: model.ChangeFinishRewordRequest
+    ) -> Change[model.ChangeFinishResult]:
+        arguments = (request.id, request.message, request.problem[:MESSAGE_MAX])
+        [position] = await self.connection.change(FINISH_REWORD, origin, *arguments)
         return Change(position.decode(), model.ChangeFinishResult())
 
     async def finish_drop(
@@ -243,6 +258,7 @@ def _pack_details(details: CodeChange | None, landed_revision: int = 0) -> Packe
         check_ms=round(check_s * 1000),
         batch=" ".join(details.check.batch),
         digest=digest_revision(landed_revision, replace(without_diff, diff=diff)) if landed_revision else None,
+        subject=details.message.partition("\n")[0][:TITLE_MAX] or None,
     )
 
 
@@ -291,6 +307,7 @@ def _read_record(  # noqa: PLR0917 - the members of a script's reply
     record.state = ChangeState(record.state)
     record.findings = msgspec.convert(record.findings, list[ScreeningFinding])
     record.allowed = msgspec.convert(record.allowed, list[ScreeningFinding])
+    record.new_message = msgspec.convert(record.new_message, NewMessage | None)
     record.updated_at = iso(stored["updated_ms"])
     if "is_taken_over" not in stored:
         record.is_taken_over = record.state is ChangeState.REJECTED and record.reason == old_sentences.TAKEOVER_REASON

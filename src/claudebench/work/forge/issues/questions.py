@@ -16,6 +16,7 @@ from claudebench.errors import Conflict, NotFound, Stale
 from claudebench.work.forge.api.comments import find_own, own_key, write_comment
 from claudebench.work.forge.issues.comments import comment_key, is_copy_of, to_task_comment
 from claudebench.work.forge.markdown import to_markdown
+from claudebench.work.model import read_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -24,7 +25,13 @@ if TYPE_CHECKING:
     from claudebench.client.generated.types import Task
     from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeThread
 
-HEADINGS = {"question": "**ClaudeBench has a question.**", "no change": "**The agent has changed nothing.** It wrote:"}
+HEADINGS = {
+    "question": "**ClaudeBench has a question.**",
+    "no change": "**The agent has changed nothing.** It wrote:",
+    "partial": "**The agent has done only a part.** This is left to do:",
+    "no report": "**The agent has ended without a report.**",
+}
+KEPT_WORK = "The work so far is kept. Whoever runs ClaudeBench can submit it: `claudebench task takeover {} --submit`"
 INVITATION = "_The next comment by somebody with write access goes to the agent as the answer._"
 OPEN_MARKER = "<!-- open -->"
 QUESTION_KEY = re.compile(r"question/(?P<task>t-[1-9][0-9]{0,13})/(?P<change>[0-9a-f]+)/[0-9]+")
@@ -125,7 +132,10 @@ class QuestionMirror:
             key = public_question_key(task)
             if task.question and key and not find_own(comments, key):
                 text = to_markdown(self.mask(task.question.text))
-                paragraphs = [HEADINGS[task.question.kind], text, f"{INVITATION} {OPEN_MARKER}"]
+                paragraphs = [HEADINGS[task.question.kind], text]
+                if task.question.kind in {"partial", "no report"} and read_metadata(task).worktree:
+                    paragraphs.append(KEPT_WORK.format(task.id))
+                paragraphs.append(f"{INVITATION} {OPEN_MARKER}")
                 await write_comment(self.forge, thread, key, "\n\n".join(paragraphs))
                 return
 

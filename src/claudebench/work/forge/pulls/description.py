@@ -1,7 +1,8 @@
 """Writes a pull request's title and body, and updates them after a revision without overwriting a person's edit.
 
-The body has two generated blocks: the summary, and the check with the warnings. An invisible marker stores a hash of
-each block, and of the title. A text that no longer matches its hash has been edited, and is left alone.
+The body has two generated blocks: the summary, and the check with the warnings and the agent's notes. An invisible
+marker stores a hash of each block, and of the title. A text that no longer matches its hash has been edited, and is
+left alone.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 SUMMARIES_BYTES_MAX = 8_000  # of all changes together, before they are escaped
 CHANGES_SHOWN = 40
 WARNINGS_SHOWN = 30
+NOTES_BYTES_MAX = 8_000  # of all changes together, before they are escaped
+CALLS_SHOWN = 10
+CALL_BYTES_MAX = 400
 PERSON_TRAILER = re.compile(r"[\w-]+-by: .*", re.IGNORECASE)
 
 
@@ -42,7 +46,10 @@ class DescribedChange(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PullRequestDescription:
-    """The generated texts of a pull request, as Markdown. `issue` is a reference such as `#31`, or ''."""
+    """The generated texts of a pull request, as Markdown. `issue` is a reference such as `#31`, or ''.
+
+    `warnings` has what a reviewer must not miss: the risks, the agent's notes and its refused calls.
+    """
 
     title: str
     summary: str
@@ -84,7 +91,7 @@ def describe_changes(title: str, changes: Sequence[DescribedChange], issue: str)
         title=to_title(title)[:TITLE_CHARACTERS_MAX].strip(),
         summary="\n\n".join(filter(None, paragraphs)) or to_markdown(title),
         check=_describe_check(changes),
-        warnings=_describe_warnings(changes, issue),
+        warnings="\n\n".join(filter(None, [_describe_warnings(changes, issue), _describe_notes(shown)])),
         agent=changes[0].details.agent,
         issue=issue,
     )
@@ -117,6 +124,29 @@ def _describe_warnings(changes: Sequence[DescribedChange], issue: str) -> str:
     if len(lines) > WARNINGS_SHOWN:
         lines[WARNINGS_SHOWN:] = [f"> - {len(lines) - WARNINGS_SHOWN} more, which `claudebench review` shows"]
     return "\n".join(["> [!WARNING]", *lines]) if lines else ""
+
+
+def _describe_notes(changes: Sequence[DescribedChange]) -> str:
+    """Return the agents' notes and refused calls as a quotation, so that none of it looks like our own text."""
+    notes = [change.details.note for change in changes if change.details.note]
+    calls = list(dict.fromkeys(call for change in changes for call in change.details.refused_calls))
+    paragraphs = []
+    if notes:
+        paragraphs.append("**The agent's note for the reviewer:**")
+    for note in notes:
+        start = fit(note, NOTES_BYTES_MAX // len(notes))
+        paragraphs.append(to_markdown(start))
+        if len(start) < len(note):
+            paragraphs.append("`claudebench review` shows the rest of this note.")
+    if calls:
+        lines = [f"- {to_code(fit(call, CALL_BYTES_MAX))}" for call in calls[:CALLS_SHOWN]]
+        if len(calls) > CALLS_SHOWN:
+            lines.append(f"- {len(calls) - CALLS_SHOWN} more, which `claudebench review` shows")
+        paragraphs += ["**These calls of the agent were refused, and did not run:**", "\n".join(lines)]
+    if not paragraphs:
+        return ""
+    lines = ["[!NOTE]", *"\n\n".join(paragraphs).split("\n")]
+    return "\n".join(f"> {line}".rstrip() for line in lines)
 
 
 def _marker(name: str, text: str) -> str:

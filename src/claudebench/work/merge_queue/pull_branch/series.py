@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.client.records.change import ChangeAuthor, ChangeState, CheckResult
+from claudebench.client.records.change import ChangeState, CheckResult
 from claudebench.client.records.pull_request import PullRequestRecord, branch_of
 from claudebench.errors import Stale
 from claudebench.work.merge_queue.history import read_commits
@@ -24,7 +24,6 @@ from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
 from claudebench.work.merge_queue.refs import SeriesBlocked, SeriesEnded
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
 from claudebench.work.merge_queue.view import SeriesChange, SeriesView, WorkBase
-from claudebench.work.model import ReviewRemarks
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -206,9 +205,7 @@ class PullSeries(Series):
         is_as_pushed = await self._repository.checker.digest(view.trial.head) == view.series.passed
         check = await self.checks.find_pass(view.trial.head) or CheckResult("unchecked")
         for change in _list_unrecorded(view):
-            outcome = await self._repository.describe_landing(
-                _for_review(change, view.trial.fork), check, ChangeAuthor(), ReviewRemarks()
-            )
+            outcome = await self._repository.describe_missed_landing(_for_review(change, view.trial.fork), check)
             own_ids = {commit.id for commit in change.commits if commit.revision == change.revision and is_as_pushed}
             await self.records.record([_with_own_commits(outcome, change, own_ids)])
         return await self.read()

@@ -22,7 +22,7 @@ from claudebench.work.git.commit_log import read_log
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import LANDED, WorkerMetadata, is_taken_over, read_metadata
 from claudebench.work.runner.attempt import describe_request
-from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
+from claudebench.work.runner.earlier_work import exclude_old_work, inherit_earlier_work, read_evicted
 from claudebench.work.worktrees.worktrees import SAVE_MESSAGE, UPDATE_MESSAGE
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class TaskTakeover:
         self._renew()
         location = WorkerMetadata(worktree=worktree.location)
         self._client.task.update(self.task.id, epoch=self.task.epoch, metadata=location.to_json())
-        inherit_conversation(self._repository, worktree, self.change)
+        await inherit_earlier_work(self._repository, worktree, self.change)
         worktree.state.begin_takeover(worktree.head_when_opened or worktree.head)
 
         old_base = worktree.base

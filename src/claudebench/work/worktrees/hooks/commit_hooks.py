@@ -12,7 +12,7 @@ from claudebench.work.programs.sandbox.git_view import VISIBLE_REFS
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.worktrees.directory import plan_tools
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
-from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
+from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, PRE_COMMIT, find_hooks
 from claudebench.work.worktrees.hooks.file_versions import update_unedited
 from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused, StagedCommit
@@ -119,6 +119,11 @@ class CommitHooks:
         if commit != snapshot.commit:
             await _apply_fixes(files, snapshot.commit, commit)
         return AcceptedRevision(revision._replace(snapshot=Snapshot(snapshot.base, commit)), sorted(staged.fixed_paths))
+
+    async def has_message_hook(self) -> bool:
+        """Return whether the checkout has a `commit-msg` hook. Its tools may be missing."""
+        settings = await self._read_user_settings()
+        return any(hook.name == COMMIT_MSG for hook in find_hooks(self._checkout, settings.get("core.hookspath", "")))
 
     async def explain(self, error: CommitHookBroken, files: WorktreeDirectory) -> str:
         """Return the message about a broken hook. If it ran in a sandbox, add what the sandbox withholds."""

@@ -34,6 +34,7 @@ MESSAGE_FILE = "COMMIT_EDITMSG"
 EXIT_CODE_FILE = "hook-exit-code"
 SIGNAL_EXIT_CODES = range(129, 160)
 SHA256_LENGTH = 64
+SCRATCH_BRANCH = "claudebench/scratch"  # what hooks see in a worktree without a branch
 
 
 class CommitHookRun(NamedTuple):
@@ -77,7 +78,7 @@ class PrivateRepository:
         HEAD has the name of the task's branch, unless `branch` is given.
         """
         files = self.files
-        self._create_git_directory(branch or files.branch)
+        self._create_git_directory(branch or files.branch or SCRATCH_BRANCH)
         self._copy_missing_scripts(hook)
         command = ["/bin/sh", "-c", hook.command, hook.name]
         if hook.name == COMMIT_MSG:

@@ -126,6 +126,7 @@ TYPED = {
     "change.reject": "review reject",
     "change.approve": "review merge",
     "change.request_merge": "review merge",
+    "change.reword": "review reword",
     "change.drop": "review drop",
     "change.allow": "review allow",
     "change.take_over": "task takeover",

@@ -62,7 +62,7 @@ class ReviewEntry:
         """The landed revision to show, or 0 if the user must look at work that has not landed."""
         change = self.item.change
         has_failed_check = self.item.status is ChangeStatus.FAILED and change and change.check.has_failed
-        is_stuck = has_failed_check or self.item.status is ChangeStatus.STOPPED
+        is_stuck = has_failed_check or self.item.status is ChangeStatus.STOPPED or self.item.has_unfinished_work
         return 0 if is_stuck and not self.item.is_mergeable else self.record.landed_revision
 
 

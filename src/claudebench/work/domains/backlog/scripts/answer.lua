@@ -1,6 +1,7 @@
--- answer: ends the question of a task, which becomes ready, or completed if a user accepts that nothing changed.
+-- answer: ends the question of a task, which becomes ready, or completed if a user accepts it without a change.
 --
 -- uses  presence sweep transitions ownership changes reopening split_tasks refuse event instructions pull_requests
+-- uses  unlanded_work
 -- KEYS  task
 -- ARGV  given_ms actor meta n epoch by text accept without_work
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
@@ -31,7 +32,10 @@ if accept == '1' and is_taken_over(t) then
   if t.waiting > 0 then return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting) end
   question.text = text ~= '' and cjson.decode(text) or 'The user has completed this task.'
 elseif accept == '1' and question.kind ~= 'no change' and not has_rejected_work then
-  return refuse(CONFLICT, 'the work on this task is not finished; answer its question, or cancel the task')
+  if question.kind ~= 'partial' and question.kind ~= 'no report' then
+    return refuse(CONFLICT, 'the work on this task is not finished; answer its question, or cancel the task')
+  end
+  if has_unlanded_work(t) then return refuse_unlanded(t) end
 end
 
 if text ~= '' and accept == '1' then add_comment(n, by, text) end -- no agent will run

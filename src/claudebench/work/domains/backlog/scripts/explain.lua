@@ -1,6 +1,6 @@
 -- explain: finds the reason why a task does not run, or who has it.
 --
--- uses  clock task changes status_facts wait_reasons refuse pull_requests issues
+-- uses  clock task changes status_facts wait_reasons refuse pull_requests issues unlanded_work
 -- KEYS  task alive inst
 -- ARGV  given_ms n
 -- Returns {a `TaskReason` (explanation.py), the task's pull request or ''}, as MessagePack.
@@ -61,7 +61,8 @@ if finished(t) then
     since_ms = t.finished_ms}
 elseif t.status == 'in_progress' then facts = describe_owner('in_progress')
 elseif t.owner ~= '' then facts = describe_owner('reserved')
-elseif t.options.is_asking then facts = {reason = 'asking', question = redis.call('HGET', k_task(n), 'result')}
+elseif t.options.is_asking then
+  facts = {reason = 'asking', question = redis.call('HGET', k_task(n), 'result'), has_work = has_unlanded_work(t)}
 elseif t.waiting > 0 then facts = describe_dependencies()
 elseif t.options.run_at_ms then facts = {reason = 'delayed', until_ms = t.options.run_at_ms}
 else facts = explain_ready(t) end

@@ -1,7 +1,7 @@
 -- problems: returns what a user has to decide about: failed tasks, open circuits, dead letters and paused workers.
 --
 -- flags  allow-oom
--- uses  circuit task changes status_facts run_notices wait_reasons
+-- uses  circuit task changes status_facts run_notices wait_reasons unlanded_work
 -- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges openchanges sigs ready
 -- ARGV  given_ms limit
 -- Returns {tasks, circuits, groups, pauses, questions, losses, changes, open changes, run notices, unserved}.
@@ -11,7 +11,8 @@
 -- max_attempts, ms since it failed, dead, epoch, member}; its text and its error are JSON that is cut off. A circuit is
 -- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
 -- in ms, JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, member,
--- whether its change has findings, text, question (JSON)}; the questions of the oldest tasks come first.
+-- whether its change has findings, whether it has work that has not landed, text, question (JSON)}; the questions of
+-- the oldest tasks come first.
 local FAILED_MS = 86400000
 local SCANNED_MAX = 200
 local TEXT_BYTES = 1000
@@ -63,7 +64,8 @@ for at, n in ipairs(questions) do
   local t = load_task(n)
   local c = change_of(t)
   local has_findings = c and c.findings and #c.findings > 0
-  questions[at] = {tonumber(n), t.epoch, member_in(t.sig), has_findings and 1 or 0, read_task(n, 'result')}
+  local has_work = has_unlanded_work(t) and 1 or 0
+  questions[at] = {tonumber(n), t.epoch, member_in(t.sig), has_findings and 1 or 0, has_work, read_task(n, 'result')}
 end
 
 local losses = {}
@@ -77,7 +79,7 @@ for _, id in ipairs(redis.call('ZREVRANGE', k_asidechanges, 0, limit - 1)) do
   local c = load_change(id)
   local t = c.n and load_task(c.n)
   local is_retried = t and not finished(t)
-  if not is_retried then changes[#changes + 1] = {c.id, c.task_id, c.title, c.state, c.member or ''} end
+  if not is_retried then changes[#changes + 1] = {c.id, c.task_id, c.subject or c.title, c.state, c.member or ''} end
 end
 
 local open_changes = redis.call('ZRANGE', k_openchanges, 0, OPEN_CHANGES_MAX - 1)
@@ -86,7 +88,8 @@ for at, id in ipairs(open_changes) do
   -- An accepted change is counted whatever its task does, and most changes are accepted.
   local is_accepted = is_in_series(c) and accepts_revision(c, c.landed_revision)
   local t = not is_accepted and c.n and load_task(c.n)
-  open_changes[at] = {status_facts(c), c.n and c.task_id or c.id, c.title, c.member or '', t and t.status or nil}
+  local name = c.n and c.task_id or c.id
+  open_changes[at] = {status_facts(c), name, c.subject or c.title, c.member or '', t and t.status or nil}
 end
 
 local unserved = {}

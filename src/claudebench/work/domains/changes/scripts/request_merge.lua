@@ -5,15 +5,6 @@
 -- ARGV  given_ms actor meta packed_changes
 -- `packed_changes` is a list of `ReviewedChange` (MessagePack). Returns {position, the user's name}.
 
--- A clone's series is merged into that clone, so only its user can request that.
-local function refuse_requester(c)
-  if is_shared(c.series) then return refuse_change(c) end
-  local member = load_series(c.series).member
-  if member == calling_member() then return nil end
-  return refuse(UNAUTHORIZED, name_change(c) .. ' has landed in the clone of ' .. person(member) ..
-    '; ask them to merge it')
-end
-
 local function refuse_without_approval(c)
   if c.approved_by then return nil end
   return refuse(CONFLICT, name_change(c) .. ' is not approved; approve it first')
@@ -25,7 +16,7 @@ local is_listed = {}
 for _, reviewed in ipairs(cmsgpack.unpack(packed_changes)) do
   local c = find_change(reviewed.id)
   if not c then return refuse_unknown(reviewed.id) end
-  local refusal = refuse_requester(c) or refuse_pull_change(c) or refuse_stale(c, reviewed.digest)
+  local refusal = refuse_requester(c, 'merge') or refuse_pull_change(c) or refuse_stale(c, reviewed.digest)
   if refusal then return refusal end
   local is_repeated = is_listed[c.id] or c.merge_requested_by or c.state == 'merged' or c.is_unpushed
   if not is_repeated then

@@ -65,6 +65,7 @@ local revision = math.max(c.revision, update.revision or 0)
 local is_new_attempt = c.epoch ~= t.epoch
 local is_transition = is_new_attempt or update.state ~= c.state or revision > c.revision
 if is_new_attempt then c.queued_ms = nil end
+if c.state == 'dropped' then c.subject = nil end -- the task starts afresh
 if update.state ~= c.state then enter_state(c, update.state) end
 c.epoch = t.epoch
 c.series = s.name

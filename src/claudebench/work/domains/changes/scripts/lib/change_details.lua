@@ -38,6 +38,7 @@ local function replace_details(c, details)
   redis.call('HSET', k_changedetails(c.id), 'details', details.json, 'diff', details.diff)
   c.details_revision = revision
   c.details_digest = details.digest
+  c.subject = details.subject or c.subject
 end
 
 -- Gives a change a digest only while its stored diff shows the landed revision. Another digest ends the approval.

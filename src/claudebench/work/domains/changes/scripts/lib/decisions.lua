@@ -1,5 +1,5 @@
 -- decisions: the common start of the user's decisions about a change.
--- uses  change_records outcomes series refuse pull_requests
+-- uses  persons change_records outcomes series refuse pull_requests
 -- KEYS  changedetails
 --
 -- A `decision` is an unpacked `PackedDecision` (store.py). Its `landed` is what the user sees in git, which the server
@@ -35,6 +35,15 @@ local function refuse_pull_change(c)
   local place = p.url ~= '' and ': ' .. p.url or ', which `claudebench work --pull-requests` opens'
   return refuse(CONFLICT, name_change(c) .. ' is approved and merged in its pull request' .. place,
     'reason', 'pullRequest')
+end
+
+-- Returns an error unless the caller's executor can reach a change. Only its own user has a clone's series.
+local function refuse_requester(c, verb)
+  if is_shared(c.series) then return refuse_change(c) end
+  local member = load_series(c.series).member
+  if member == calling_member() then return nil end
+  return refuse(UNAUTHORIZED, name_change(c) .. ' has landed in the clone of ' .. person(member) ..
+    '; ask them to ' .. verb .. ' it')
 end
 
 -- Returns the change with `landed` applied, or nil and an error. Writes nothing.
