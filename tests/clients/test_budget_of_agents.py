@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.clients.agents import shell
+from tests.clients.agents import shell, tool
 from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository
@@ -37,10 +37,13 @@ class TirelessApi(ScriptedApi):
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, Any]) -> Call | str:  # noqa: ARG002
         """Record the vendor of a request, or whether it continues a conversation."""
+        agent = "codex" if "input" in request else "claude-code"
         if self.may_end:
+            if any("is reported as" in result for result in results.values()):
+                return "done"
             self.resumed += bool(results)
-            return "done"
-        self.vendors.append(agent := "codex" if "input" in request else "claude-code")
+            return tool(agent, "finish_task", outcome="completed")
+        self.vendors.append(agent)
         if not results:
             asyncio.run_coroutine_threadsafe(self._all_run.wait(), self._loop).result()
         return shell(agent, 'touch "$(basename "$PWD")"')

@@ -161,5 +161,5 @@ async def test_a_subagent_cannot_finish_the_task(agent: str, user: User, server:
                 await worker.process.communicate()
         task = await client.call("task.get", id="t-1")
 
-    assert "only the agent that started you" in json.dumps(api.requests)
+    assert "the agent that started you" in json.dumps(api.requests)
     assert task["question"]["kind"] == "no report"

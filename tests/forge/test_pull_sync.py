@@ -169,7 +169,7 @@ async def test_the_reviewer_gets_replies(polled: PolledShop, shop: BranchShop, h
 async def test_a_reviewer_gets_a_new_message(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """It replaces the commit and the title. The same message again is not pushed."""
     first = await polled.open()
-    reword = "echo 'Commit message:'; echo 'feat: add a file'; echo; echo 'Reply: Done.'"
+    reword = "report completed --commit-message 'feat: add a file' --reply Done"
     hosted.comment(1, "Use our prefixes in the subject")
     await polled.poll()
     await shop.run(reword)
@@ -191,21 +191,21 @@ async def test_a_revision_can_have_a_reply(polled: PolledShop, shop: BranchShop,
     assert "A pull request is opened for you" in shop.prompt("t-1")
     hosted.comment(1, "Use two. And why a file?")
     await polled.poll()
-    await shop.run(f"echo two > t-1; echo 'feat: use two'; echo; echo 'Reply: It is simple. {SECRET}'")
+    await shop.run(f"echo two > t-1; report completed --commit-message 'feat: use two' --reply 'A simple {SECRET}'")
     await eventually(lambda: hosted.read("t-1", hosted.head(1)).strip() == "two")
     await polled.poll()
     polled.restart()
     await polled.poll()
 
-    assert "`Reply:`" in shop.prompt("t-1")
+    assert "`reply`" in shop.prompt("t-1")
     assert "simple" not in str(hosted.call("GET", "/pulls/1/commits")) + hosted.pull(1)["body"]
-    for script in ("echo 'Reply: It is even.'", "echo three > t-1"):
+    for script in ("report no_change Nothing to do --reply 'It is even.'", "echo three > t-1"):
         hosted.comment(1, "Why not three?")
         await polled.poll()
         await shop.run(script)
     await polled.poll()
     replies = polled.own_comments("reply")
-    assert [replies.count(text) for text in ("simple", "even", "Reply:", SECRET[4:])] == [1, 1, 0, 0]
+    assert [replies.count(text) for text in ("simple", "even", SECRET[4:])] == [1, 1, 0]
     assert hosted.pull(1)["title"] == "feat: use two"
 
 

@@ -222,15 +222,15 @@ async def test_allowing_findings_does_not_decide_about_a_dropped_dependency(back
     assert "review allow" not in question
 
 
-async def test_a_new_message_alone_is_screened(backlog: Backlog) -> None:
-    """A revision that changes no file cannot bring a secret into the landed message."""
+async def test_a_report_cannot_carry_a_secret(backlog: Backlog) -> None:
+    """A revision that changes no file cannot bring a secret into the landed message or the note."""
     (backlog.home / "token").write_text(make_token())
-    reword = "echo 'Commit message:'; echo 'feat: add a draft'; echo; cat ~/token"
+    reword = 'report completed --commit-message "Add a draft for $(cat ~/token)" --note "It is $(cat ~/token)"'
     await backlog.add(f"if rejected; then {reword}; else touch draft; fi")
     await backlog.work()
     await backlog.reject("t-1")
 
-    assert await backlog.work() == 1
+    await backlog.work()
 
-    assert make_token() not in git(backlog.shop, "log", LANDED)
-    assert (await backlog.change("t-1"))["findings"][0]["place"] == "the commit message"
+    assert git(backlog.shop, "log", "-1", "--format=%s", LANDED).startswith("Add a draft for")
+    assert make_token() not in git(backlog.shop, "log", LANDED) + str(await backlog.change("t-1"))

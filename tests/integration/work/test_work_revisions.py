@@ -283,10 +283,12 @@ async def test_the_program_of_a_task_cannot_merge(backlog: Backlog) -> None:
     assert not (backlog.shop / "new").exists()
 
 
-@pytest.mark.parametrize(("heading", "subject"), [("Commit message:", "shop: add a draft"), ("", "Add a draft")])
-async def test_a_revision_can_change_only_the_message(backlog: Backlog, heading: str, subject: str) -> None:
-    """A message below its heading replaces the landed one. Any other reply without an edit goes to the user."""
-    reword = f"printf '{heading}\\nshop: add a draft\\n\\nIt is empty.\\n'"
+@pytest.mark.parametrize(
+    ("reword", "subject"),
+    [("report completed --commit-message 'shop: add a draft'", "shop: add a draft"), ("echo 'fix: it'", "Add a draft")],
+)
+async def test_a_revision_can_change_only_the_message(backlog: Backlog, reword: str, subject: str) -> None:
+    """A reported message replaces the landed one. Any other reply without an edit goes to the user."""
     await backlog.add(f"if rejected; then {reword}; else touch draft; printf 'Add a draft\\n\\nIt is empty.\\n'; fi")
     await backlog.add("touch newer")
     await backlog.work()
@@ -296,7 +298,7 @@ async def test_a_revision_can_change_only_the_message(backlog: Backlog, heading:
 
     assert (backlog.landed, backlog.files) == (["t-1", "t-2"], ["draft", "list", "newer"])
     assert git(backlog.shop, "log", "-1", "--format=%s", f"{LANDED}~") == subject
-    assert ("question" in await backlog.get("t-1")) == (not heading)
+    assert ("question" in await backlog.get("t-1")) == (subject == "Add a draft")
 
 
 @pytest.mark.needs("bwrap")
@@ -336,7 +338,7 @@ async def test_review_revises_a_task_that_requires_the_sandbox(
 
 async def test_a_new_message_replaces_that_of_both_commits(backlog: Backlog) -> None:
     """If a correction could not be folded into its change, neither commit keeps the rejected subject."""
-    reword = "echo 'Commit message:'; echo 'fix: correct the list'"
+    reword = "report completed --commit-message 'fix: correct the list'"
     await backlog.add(f"if [ -e ~/go ]; then {reword}; elif rejected; then echo 3 > list; else echo 1 > list; fi")
     await backlog.add("echo 2 > list")
     await backlog.work()

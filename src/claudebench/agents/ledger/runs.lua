@@ -9,7 +9,8 @@
 --   session         the session of the agent, once one of its hooks has arrived
 --   report          the report as JSON, and `outcome`, its outcome
 --   has_returned    the tool call that has made the report has ended
---   asked           the agent was asked for its report: 'waiting' while it had background jobs, else 'idle'
+--   asked           the states in which the agent was asked for its report: `idle`, `waiting` (for background jobs),
+--                   and `lingering` (it has reported, but its background jobs keep its program from exiting)
 --   questions       the ids of the questions about its tool calls, by the hash of the call
 --   refused         its tool calls that were denied, oldest first
 
@@ -40,7 +41,7 @@ local function task_of_run(i)
   if t and member_of(t.owner) == member_of(i) then return t end
 end
 
-local function new_run(t) return {epoch = t.epoch, questions = {}, refused = {}} end
+local function new_run(t) return {epoch = t.epoch, asked = {}, questions = {}, refused = {}} end
 
 -- Returns the record of the latest run in a task's current attempt.
 local function load_run(t)

@@ -117,14 +117,14 @@ async def _record_report(
         note = join_paragraphs(report.summary, report.note)
     else:
         log = "" if printed_message else keep_last_words(output, SHORT_BYTES_MAX)
-        state.summary = report.summary or log
+        state.summary = attempt.job.mask(report.summary or log)
         note = report.note or ""
     if report.reply and is_pull_series(attempt.change.series) and attempt.change.awaits_revision:
         state.reply = report.reply
     else:  # there is no pull request to post it on, so the reviewer reads it here
         note = join_paragraphs(report.reply, note)
     if note:
-        state.add_note(note)
+        state.add_note(attempt.job.mask(note))
     worktree.save_state()
 
 
@@ -254,7 +254,7 @@ async def _run_program(
         attempt.programs.pool.pause(program, str(error))
         return None
 
-    state.add_refused_calls(ending.report.refused_calls or ())
+    state.add_refused_calls([attempt.job.mask(call) for call in ending.report.refused_calls or ()])
     # `guarded` means that one of the agent's hooks has reached the server during this run.
     ended_normally = ending.code == 0 and not ending.is_over_budget
     if program.has_hooks and ended_normally and not ending.report.guarded:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -18,15 +19,15 @@ SCRIPT = """
 case $1 in
     --model=limited) echo '{"type": "result", "is_error": true, "result": "limit", "api_error_status": 429}';;
     --model=wrong) echo '{"type": "result", "is_error": true, "result": "No such model.", "api_error_status": 404}';;
-    --model=done) echo '{"type": "result", "result": "It has 3 callers."}';;
-    --model=wordy) printf '{"type": "result", "result": "%09000d. Which one?"}\\n' 0;;
-    *) echo "$1";;
+    --model=silent) echo '{"type": "result", "result": "It is done."}';;
+    *) echo "$1"; "$PYTHON" -m claudebench task finish completed "It has 3 callers." > /dev/null;;
 esac
 """
 
 
 @pytest.fixture(autouse=True)
 def _without_guard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHON", sys.executable)
     monkeypatch.setattr(AgentProgram, "require_guard", lambda *_: None)
     monkeypatch.setattr("claudebench.work.runner.worker.show_log", lambda: None)
     monkeypatch.setattr("claudebench.work.runner.worker.log.setLevel", lambda _: None)
@@ -81,9 +82,10 @@ async def test_a_runs_wrong_model_costs_no_attempt(shared: Server, asking: RawCl
     assert {(task["status"], task["attempts"]) for task in tasks} == {("pending", 0)}
 
 
-async def test_a_last_message_is_the_summary_or_the_question(shared: Server, asking: RawClient) -> None:
-    """An agent need not report an outcome, and a long message is not cut before its question."""
-    done, wordy, _ = await work(shared, asking, [""], ["claude:done", "claude:wordy", "codex"])
+async def test_only_a_report_completes_the_task_of_an_agent(shared: Server, asking: RawClient) -> None:
+    """Without a worktree too, the reported summary is the result, and exit code 0 alone leads to a question."""
+    reported, silent, _ = await work(shared, asking, [""], ["claude", "claude:silent", "codex"])
 
-    assert done["result"]["summary"] == "It has 3 callers."
-    assert wordy["question"]["text"].endswith("Which one?")
+    assert reported["result"]["summary"] == "It has 3 callers."
+    assert silent["question"]["kind"] == "no report"
+    assert silent["question"]["text"].endswith("It is done.")

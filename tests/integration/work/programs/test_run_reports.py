@@ -8,6 +8,7 @@ import pytest
 from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 
+from claudebench.agents.protocol.instructions import ASK_FOR_REPORT, OR_WAIT
 from claudebench.errors import Conflict, InvalidParams, Stale
 from claudebench.testing import eventually
 
@@ -37,8 +38,19 @@ async def start_agent(client: RawClient) -> AgentSession:
     return session
 
 
-async def report(client: RawClient, within_ms: int = 3_600_000) -> dict[str, Any]:
-    return dict(await client.call("agent.get_report", taskId="t-1", withinMs=within_ms))
+async def report(client: RawClient) -> dict[str, Any]:
+    return dict(await client.call("agent.get_report", taskId="t-1", withinMs=3_600_000))
+
+
+async def begin_run(client: RawClient, *, ends_at_report: bool = True) -> AgentSession:
+    """Begin the run of an agent as its worker does, and return its session."""
+    await client.call("agent.begin_run", taskId="t-1", epoch=1, needsReport=True, endsAtReport=ends_at_report)
+    return await start_agent(client)
+
+
+async def end_call(session: AgentSession, subagent: str = "") -> Any:
+    """Send the hook after a tool call, and return the reply."""
+    return await session.hook("PostToolUse", subagent, tool_name="Read", tool_input={}, tool_response="")
 
 
 async def test_the_last_report_counts_and_changes_nothing(asking: RawClient) -> None:
@@ -62,26 +74,123 @@ async def test_the_last_report_counts_and_changes_nothing(asking: RawClient) -> 
 
 
 async def test_a_report_belongs_to_one_run(asking: RawClient) -> None:
-    """A late worker still gets the report, the next round does not, and an agent of an earlier attempt is refused."""
+    """The next run does not inherit the report, and an agent or a worker of an earlier attempt is refused."""
     session = await start_agent(asking)
     await session.use("finish_task", outcome="failed", summary="It cannot be done")
 
-    async def is_forgotten() -> bool:
-        return await report(asking, 0) == {"halted": False, "guarded": False}
-
-    assert (await report(asking, 0))["outcome"] == "failed"
-    await eventually(is_forgotten)
+    assert (await report(asking))["outcome"] == "failed"
+    await asking.call("agent.begin_run", taskId="t-1", epoch=1)
+    assert await report(asking) == {"halted": False, "guarded": False}
 
     await session.use("finish_task", outcome="completed", summary="Unread")
     await asking.call("task.release", id="t-1", instanceId="w")
     await asking.call("task.update", id="t-1", instanceId="w", updates={"status": "in_progress"})
     with pytest.raises(Stale, match="stop now"):
         await session.use("finish_task", outcome="completed", summary="Late")
+    with pytest.raises(Stale):
+        await asking.call("agent.begin_run", taskId="t-1", epoch=1)
     assert "outcome" not in await report(asking)
 
     await session.hook("SessionStart", source="resume")
     await session.use("finish_task", outcome="question", summary="Which login?")
     assert (await report(asking))["summary"] == "Which login?"
+
+
+async def test_an_unfinished_task_needs_a_reason(asking: RawClient) -> None:
+    """Each text has its own field. Only finished work can be reported without a summary."""
+    session = await begin_run(asking)
+    texts = {"commitMessage": "Fix the login\n\n" + "It hung. " * 200 + "No more.", "note": "Untested", "reply": "Yes"}
+
+    for outcome in ("partial", "no_change", "question", "failed", "given_back"):
+        with pytest.raises(InvalidParams, match="needs a `summary`"):
+            await session.use("finish_task", outcome=outcome, summary=" ")
+    await session.use("finish_task", outcome="completed", **texts)
+
+    assert texts.items() <= (await report(asking)).items()
+
+
+async def test_an_agent_is_asked_once_for_its_report(asking: RawClient) -> None:
+    """A stop while background jobs run does not use up that request, and a user's own program gets none."""
+    session = await begin_run(asking)
+
+    waiting = [await session.hook("Stop", background_tasks=[{}]) for _ in range(2)]
+    assert "wasAsked" not in await report(asking)
+    idle = [await session.hook("Stop") for _ in range(2)]
+    assert (await report(asking))["wasAsked"]
+    await asking.call("agent.begin_run", taskId="t-1", epoch=1)
+
+    assert OR_WAIT in str(waiting[0])
+    assert idle[0]["hookSpecificOutput"]["additionalContext"] == ASK_FOR_REPORT
+    assert waiting[1] == idle[1] == await session.hook("Stop") == {}
+
+
+async def test_the_run_ends_with_the_report(asking: RawClient) -> None:
+    """The hook after the report stops the agent, and no earlier one does."""
+    session = await begin_run(asking)
+    assert await end_call(session) == {}
+
+    await session.use("finish_task", outcome="completed")
+
+    assert (await end_call(session))["continue"] is False
+    assert (await report(asking))["outcome"] == "completed"
+
+
+async def test_a_custom_command_is_asked_to_stop_its_background_jobs(asking: RawClient) -> None:
+    """The worker cannot see when such an agent has finished, so its program must be able to exit."""
+    session = await begin_run(asking, ends_at_report=False)
+    await session.use("finish_task", outcome="completed")
+
+    assert await end_call(session) == await session.hook("Stop") == {}
+    assert "Stop them" in str(await session.hook("Stop", background_tasks=[{}]))
+
+
+@pytest.mark.parametrize(("outcome", "is_kept"), [("completed", False), ("question", True)])
+@pytest.mark.parametrize("subagent", ["", "helper"])
+async def test_a_later_call_withdraws_the_claim_that_the_work_is_done(
+    asking: RawClient, subagent: str, outcome: str, *, is_kept: bool
+) -> None:
+    """The report cannot describe what that call has done. A report that lands nothing stays."""
+    session = await begin_run(asking)
+    await session.instance("helper")
+    await session.use("finish_task", outcome=outcome, summary="That is all")
+    await end_call(session)
+
+    await end_call(session, subagent)
+
+    assert ("outcome" in await report(asking)) == is_kept
+
+
+async def test_a_late_instruction_withdraws_the_report(asking: RawClient, shared: Server) -> None:
+    """The agent gets the instruction instead of being stopped, and must report again."""
+    session = await begin_run(asking)
+    await session.use("finish_task", outcome="completed")
+    asking.token = shared.operator_token
+    await asking.call("task.comment", id="t-1", text="Use tabs")
+
+    reply = await end_call(session)
+
+    assert "Use tabs" in str(reply)
+    assert "continue" not in reply
+    assert "outcome" not in await report(asking)
+
+
+async def test_a_subagent_cannot_report(asking: RawClient) -> None:
+    """It knows only its own part of the work."""
+    session = await begin_run(asking)
+    subagent = {"instanceId": await session.instance("helper")}
+
+    with pytest.raises(Conflict, match="the agent that started you"):
+        await asking.call("session.finish_task", subagent, outcome="completed")
+
+
+async def test_refused_calls_are_reported(asking: RawClient) -> None:
+    """The worker learns of each denied call once, and of no allowed one."""
+    session = await begin_run(asking)
+
+    for command in ("rm -rf /", "ls", "rm -rf /"):
+        await session.run(command)
+
+    assert (await report(asking))["refusedCalls"] == ["rm -rf /"]
 
 
 async def test_an_unattended_agent_is_led_to_no_other_task(asking: RawClient) -> None:
@@ -124,6 +233,8 @@ async def test_a_person_goes_on_with_the_conversation(asking: RawClient) -> None
     for outcome, step in (("question", "ask them in your reply"), ("split", "call add_tasks")):
         with pytest.raises(Conflict, match=step):
             await session.use("finish_task", outcome=outcome, summary="Which one?", parts=PARTS)
+    with pytest.raises(InvalidParams, match="commit yourself"):
+        await session.use("finish_task", outcome="completed", summary="It works", commitMessage="Fix it")
 
 
 @pytest.mark.parametrize("decision", ["allow", "deny"])
@@ -143,6 +254,7 @@ async def test_a_call_without_an_answer_is_reported(asking: RawClient, shared: S
     await asking.call("hook.pre_tool", {"instanceId": session.name}, **call)
     await session.hook("SessionEnd", reason="other")
     assert "waitedFor" not in await report(asking)
+    assert ("refusedCalls" in await report(asking)) == (decision == "deny")
 
 
 async def test_a_program_reports_and_a_person_answers(asking: RawClient, shared: Server, tmp_path: Path) -> None:

@@ -45,6 +45,11 @@ WHAT_FOLLOWS: dict[Outcome, str] = {
     "question": "the task waits for the user, and continues with the answer",
     "split": "other agents get the parts, and build on the files as you leave them",
 }
+REQUESTS = {
+    "idle": ASK_FOR_REPORT,
+    "waiting": f"{ASK_FOR_REPORT} {OR_WAIT}",
+    "lingering": "Your background jobs keep this run from ending. Stop them, and then call finish_task again.",
+}
 SELF_EXPLANATORY: tuple[Outcome, ...] = ("completed", "split")
 
 
@@ -127,11 +132,10 @@ class RunReports:
         return FinishedTask(f"t-{n}", request.outcome, _hint(request.outcome), is_reported=True) if n else None
 
     async def ask(self, context: Context, instance: str, *, has_background_jobs: bool) -> str:
-        """Return the request for a report that a worker's agent gets when it stops without one, or ''."""
+        """Return the request for a report that a worker's agent gets at the end of its turn, or ''."""
         arguments = context.given_ms, instance, 1 if has_background_jobs else ""
-        if not await self.connection.run(ASK, context.workspace, *arguments):
-            return ""
-        return f"{ASK_FOR_REPORT} {OR_WAIT}" if has_background_jobs else ASK_FOR_REPORT
+        state = await self.connection.run(ASK, context.workspace, *arguments)
+        return REQUESTS[state.decode()] if state else ""
 
     async def get(self, context: Context, n: int, *, halted: bool) -> RunReport:
         """Return what has happened in the latest run for task `n`. `halted` is only copied into the result."""

@@ -3,13 +3,17 @@
 -- flags  allow-oom
 -- uses  runs
 -- ARGV  given_ms instance has_background_jobs
--- An agent is asked once. If it had background jobs then, it may only have been waiting for them, so it is asked once
--- more after they have ended. Returns 1 if it is asked, else 0.
+-- An agent is asked once in each of the states that runs.lua lists. Returns that state, or '' if it may stop.
 local t = task_of_run(instance)
 local run = t and not is_helper(instance, t.n) and load_run(t)
-if not run or not run.needs_report or run.report then return 0 end
-local state = has_background_jobs == '' and 'idle' or 'waiting'
-if run.asked == 'idle' or run.asked == state then return 0 end
-run.asked = state
+if not run or not run.needs_report then return '' end
+local state
+if has_background_jobs ~= '' then
+  state = run.report and 'lingering' or 'waiting'
+elseif not run.report then
+  state = 'idle'
+end
+if not state or run.asked[state] then return '' end
+run.asked[state] = true
 store_run(t, run)
-return 1
+return state
