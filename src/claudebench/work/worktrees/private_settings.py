@@ -2,7 +2,7 @@
 
 All worktrees share both, and `npm ci` often installs hooks that name the worktree in which it ran. While they run,
 the worktree's `commondir` (see gitrepository-layout) is a directory with a copy of the settings, no hooks, and links
-to everything else.
+to everything else. They also share one stash, which an agent's directory lacks.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ HOOKS_PATH = re.compile(rb"(?im)^[ \t]*hookspath[ \t]*=.*$")
 PARENT_INCLUDE = re.compile(rb'(?im)^[ \t]*path[ \t]*=[ \t]*"?(?=\.\./)')  # such as `path = ../.gitconfig`
 NO_PRUNING = b"\n[extensions]\npreciousObjects = true\n[gc]\nauto = 0\n[maintenance]\nauto = false\n"
 """Git lists no reflogs through a link, so its garbage collection would delete the user's older stashes."""
+NO_STASH = "ref: refs/stash/belongs-to-the-user\n"
+"""A ref that can neither be read nor created. Unlike a missing file, it also hides a stash in `packed-refs`."""
 
 
 @contextmanager
@@ -39,6 +41,8 @@ def private_settings(git_dir: Path, common_dir: Path, *, is_for_agent: bool) -> 
     shared = {entry.name for entry in common_dir.iterdir() if entry.suffix != ".lock"} - PRIVATE
     for name in shared | CREATED_ON_DEMAND:
         (private / name).symlink_to(common_dir / name)
+    if is_for_agent:
+        _hide_stash(private / "refs", common_dir / "refs")
     # `git clone .` refuses to copy a linked `objects`. If it finds this file, it fetches instead. Nothing reads it.
     (git_dir / "shallow").touch()
     _set_common_dir(git_dir, _create_detour(private) if is_for_agent else PRIVATE_SETTINGS)
@@ -51,6 +55,16 @@ def private_settings(git_dir: Path, common_dir: Path, *, is_for_agent: bool) -> 
             with suppress(OSError):
                 shutil.copytree(private / "lfs", common_dir / "lfs", symlinks=True, dirs_exist_ok=True)
         shutil.rmtree(private, ignore_errors=True)
+
+
+def _hide_stash(private_refs: Path, shared_refs: Path) -> None:
+    """Replace the link to `refs` with a link to each of its folders. With reftable, this has no effect."""
+    private_refs.unlink()
+    private_refs.mkdir()
+    for entry in shared_refs.iterdir():
+        if entry.name != "stash" and entry.suffix != ".lock":
+            (private_refs / entry.name).symlink_to(entry)
+    (private_refs / "stash").write_text(NO_STASH)
 
 
 def _create_detour(private: Path) -> str:

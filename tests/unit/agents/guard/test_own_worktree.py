@@ -127,8 +127,13 @@ REFUSED = {
         git symbolic-ref HEAD refs/heads/main
         git tag v1
         git worktree add /tmp/main main
-        git stash clear
         gh pr checkout 7
+    """,
+    "STASH": """
+        git stash && pytest; git stash pop
+        git stash push -u -m wip
+        git -C . stash apply stash@{1}
+        sh -c 'git stash clear'
     """,
     "SETTINGS": """
         git config user.email a@example.com
@@ -155,7 +160,7 @@ REFUSED = {
 }
 ALLOWED = """
     git add -A && git commit -m 'Explain git push' && git reset --soft HEAD~
-    git stash && pytest; git stash pop
+    git stash list; git show HEAD:a.py; mkdir /tmp/old && git archive HEAD | tar -x -C /tmp/old
     git checkout main -- Makefile; git checkout a.py; git checkout HEAD~2; git checkout claudebench/t-1
     git fetch origin main; git branch -a --contains HEAD; git tag -l 'v*'; git worktree list
     git config --global user.name; git remote -v; git config -f .gitmodules a.b c

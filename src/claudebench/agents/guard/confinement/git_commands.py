@@ -34,11 +34,11 @@ _LOCAL = frozenset({
     "add", "am", "apply", "bisect", "bundle", "checkout", "checkout-index", "cherry-pick", "clang-format", "clean",
     "cliff", "commit", "commit-tree", "fetch", "format-patch", "interpret-trailers", "lfs", "merge", "merge-file",
     "mergetool", "mktree", "mv", "pull", "read-tree", "rebase", "rerere", "reset", "restore", "revert", "rm", "stage",
-    "stash", "submodule", "subtree", "switch", "update-index", "write-tree",
+    "submodule", "subtree", "switch", "update-index", "write-tree",
 })  # fmt: skip
 _CHANGING_REFS = frozenset({
     "branch", "fast-import", "filter-branch", "filter-repo", "gc", "notes", "pack-refs", "prune", "reflog", "repack",
-    "replace", "symbolic-ref", "tag", "update-ref", "worktree",
+    "replace", "stash", "symbolic-ref", "tag", "update-ref", "worktree",
 })  # fmt: skip
 _CHANGING_SETTINGS = frozenset({"config", "maintenance", "remote", "sparse-checkout"})
 _CREATING = frozenset({"clone", "init"})
@@ -51,7 +51,7 @@ _LISTS = re.compile(
     r"|reflog (?!expire |delete |drop )|submodule (status|summary) |lfs (ls-files|status|env|version) "
 )
 _SETS_UP = re.compile(r"lfs (install|uninstall|update) |submodule (deinit|set-url|sync) ")
-_REWRITES = re.compile(r"stash (drop|clear|branch|store) |lfs (migrate (import|export)|prune) ")
+_REWRITES = re.compile(r"lfs (migrate (import|export)|prune) ")
 
 _COMMIT_OR_FILE = re.compile(
     r"[0-9a-f]{7,64}$|(\w+_)?HEAD($|@)|v?\d+\.\d+\.\d+$|origin/|\.|.*([~^*]|/$|\.(?!x$)[A-Za-z]\w*$)"
@@ -129,7 +129,7 @@ def _check_in_worktree(git: GitCommand, places: Places) -> Rule | None:
     if git.name in _CHANGING_SETTINGS or _SETS_UP.match(git.phrase):
         return refusals.SETTINGS
     if _changes_shared_refs(git, places):
-        return refusals.REFS
+        return refusals.STASH if git.name == "stash" else refusals.REFS
     return None if git.name in _LOCAL else refusals.ALIAS
 
 

@@ -33,8 +33,12 @@ OUTSIDE = _refusal(
     "Make the change in your own worktree, {worktree}."
 )
 REFS = _refusal(
-    "this changes branches, tags, stashes or worktrees that you share with the user. Stay on your branch: "
+    "this changes branches, tags or worktrees that you share with the user. Stay on your branch: "
     "use `git show REV:FILE` or `git restore --source REV FILE`, or experiment in a clone in a temporary folder."
+)
+STASH = _refusal(
+    "all worktrees share one stash, which belongs to the user. To see the old code, use `git show HEAD:FILE`. "
+    "To run it, copy it to a new temporary folder with `git archive HEAD | tar -x -C FOLDER`."
 )
 VERSION_TAG = _refusal("this creates a tag in the user's repository. Add `--no-git-tag-version`.")
 SETTINGS = _refusal(
