@@ -42,6 +42,7 @@ from claudebench.work.runner.takeover.confined import run_confined
 from claudebench.work.runner.takeover.landing import land_submitted
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.personal_instructions import lend_instructions
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -186,6 +187,7 @@ class TerminalTakeover:
         environment = takeover.worktree.environment
         for name in (TOKEN_VARIABLE, TOKEN_FILE_VARIABLE):  # the agent must not get the user's rights
             environment.pop(name, None)
+        self._run(lend_instructions(takeover.worktree.files))
         if sandbox:
             return self._run(run_confined(self._client, takeover, sandbox, program))
         return _run_in_foreground(program.command, takeover.directory, environment)

@@ -48,6 +48,7 @@ from claudebench.work.runner.prompts import (
     write_prompt,
 )
 from claudebench.work.runner.screening import describe_unfinished
+from claudebench.work.worktrees.personal_instructions import lend_instructions
 
 if TYPE_CHECKING:
     from claudebench.client.generated.types import Task
@@ -240,6 +241,7 @@ async def _run_program(
     stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING
     attempt.show_stage(stage, program.name)
     job.note(f"{program.name} starts {stage.label}")
+    await lend_instructions(worktree.files)
     try:
         with worktree.files.protect_settings(is_for_agent=True):
             async with reporting_changed_files(attempt, worktree):

@@ -81,6 +81,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
         task_files: while the setup runs, the files that the task had changed before. Otherwise None.
         setup_files: the files that the setup created or changed, each with its stamp (size and ctime) and digest.
         included: the files that were copied from the user's checkout.
+        lent_files: the copies of the user's instructions that an agent's run got, each with its digest.
         conflicts: the files that had a conflict, and may still have markers.
         port: the value of `PORT` for the worktree's programs.
         is_trimmed: whether its dependencies and caches have been deleted since the last setup.
@@ -98,6 +99,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
     task_files: list[str] | None = None
     setup_files: dict[str, str] = {}
     included: list[str] = []
+    lent_files: dict[str, str] = {}
     conflicts: list[str] = []
     port: int = 0
     is_trimmed: bool = False
@@ -502,7 +504,15 @@ class WorktreeDirectory:
         discard([sandbox_folder(self.path), self.path, *tools], self.path.parent)
         erase(self.git_dir / "gitdir")  # first, because git ignores a worktree without this file
         erase(self.git_dir)
-        self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="", is_sandboxed=bool(self.sandbox))
+        self.save(
+            setup="",
+            task_files=None,
+            setup_files={},
+            included=[],
+            lent_files={},
+            moving_to="",
+            is_sandboxed=bool(self.sandbox),
+        )
 
 
 def select_manifests(paths: list[str], project: Project) -> list[str]:

@@ -44,6 +44,7 @@ from claudebench.work.worktrees.directory import (
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.work.worktrees.leftovers import find_leftovers, trim
+from claudebench.work.worktrees.personal_instructions import remove_instructions
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Sequence
@@ -60,6 +61,7 @@ SAVE_MESSAGE = "Save the work"
 UPDATE_MESSAGE = f"Put the work on top of {LANDED}"
 SANDBOX_SWITCHED_OFF = b"[ClaudeBench: this task began in the sandbox. Its files now run with all your rights]\n"
 WAITS_FOR_ERASER = b"[ClaudeBench: waiting until earlier worktrees are deleted, so that the disk does not fill up]\n"
+EDIT_DISCARDED = "[ClaudeBench: the edits of {} are discarded, because it is a copy of your untracked file]\n"
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
 
@@ -378,6 +380,8 @@ class Worktree:
         """
         files = self.files
         await self._repair_directory()
+        for name in remove_instructions(files):
+            self._on_output(os.fsencode(EDIT_DISCARDED.format(name)))
         names = ("HEAD", "HEAD^{tree}", f"refs/heads/{self.branch}", "MERGE_HEAD")
         head, head_tree, branch_tip, merge_head = await self._git.resolve_all(*names)
         head = head or branch_tip or self.base
@@ -501,7 +505,7 @@ class Worktree:
     def _foreign_files(self, paths: list[str]) -> set[str]:
         """Return the paths that are not the agent's work: included files (possibly secrets), caches, setup output."""
         files = self.files
-        included = set(files.record.included)
+        included = {*files.record.included, *files.record.lent_files}
         markers = [path for path in paths if path.endswith(CACHE_MARKERS)]
         cache_folders = tuple(f"{os.path.dirname(marker)}/" for marker in markers)  # noqa: PTH120
         foreign = set()

@@ -24,6 +24,7 @@ from claudebench.work.model import LANDED, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.directory import RECORD_FORMAT, WorktreeDirectory
+from claudebench.work.worktrees.personal_instructions import lend_instructions
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -251,6 +252,59 @@ async def test_files_of_the_setup_are_no_change(shop: Path) -> None:
         assert await changes(worktree) == ["A uv.lock"]
         assert await worktree.remove() == []
     await eventually(lambda: not any(worktree.path.parent.iterdir()))
+
+
+async def test_personal_instructions_are_lent_and_never_land(shop: Path) -> None:
+    """The agent reads them. Even if it edits and commits them, they do not land, and do not keep the worktree."""
+    personal = [".claude/rules/web/a.md", "CLAUDE.local.md", "web/AGENTS.override.md"]
+    write_files(shop, dict.fromkeys([*personal, "notes.md", "node_modules/x/AGENTS.md"], "mine\n"))
+    output = bytearray()
+    async with (await open_worktrees(shop)).check_out(TASK, git(shop, "rev-parse", "HEAD"), output.extend) as worktree:
+        await lend_instructions(worktree.files)
+        assert git(worktree.path, "ls-files", "--others").split() == personal
+        act(worktree, "echo 2 | tee a CLAUDE.local.md; git add -f .; git commit -qm all")
+
+        assert await worktree.list_changed() == ["a"]
+        assert await changes(worktree) == ["M a"]
+        assert b"the edits of CLAUDE.local.md are discarded" in output
+        assert await worktree.remove() == []
+
+
+async def test_personal_instructions_lead_to_no_other_file(shop: Path) -> None:
+    """Only the user's own links are followed, no committed file is replaced, and no original is deleted."""
+    write_files(shop.parent, {"key": "secret", "dotfiles/rules": "mine"})
+    (shop / "rules").symlink_to(shop.parent / "key")
+    git(shop, "add", "rules")
+    commit_files(shop, {"GEMINI.md": "shared"})
+    git(shop, "rm", "--cached", "GEMINI.md")
+    write_files(shop, {"GEMINI.md": "mine", "web/CLAUDE.md": "mine"})
+    (shop / "AGENTS.md").symlink_to("rules")
+    (shop / "CLAUDE.local.md").symlink_to(shop.parent / "dotfiles/rules")
+    async with check_out(await open_worktrees(shop)) as worktree:
+        await lend_instructions(worktree.files)
+        texts = {file.name: file.read_text() for file in worktree.path.glob("*.md")}
+        act(worktree, f"rm -r web; ln -s {shop}/web")
+
+    assert texts == {"CLAUDE.local.md": "mine", "GEMINI.md": "shared"}
+    assert (shop / "web/CLAUDE.md").exists()
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+async def test_an_agents_scripts_cannot_reach_the_stash(shop: Path, *, is_packed: bool) -> None:
+    """Each stash command leaves the user's entries and the agent's files alone, and other commands of git work."""
+    for text in ("older", "newer"):
+        write_files(shop, {"a": text})
+        git(shop, "stash")
+    if is_packed:
+        git(shop, "pack-refs", "--all")
+    entries = git(shop, "stash", "list", "--format=%H")
+    async with check_out(await open_worktrees(shop)) as worktree:
+        with worktree.files.protect_settings(is_for_agent=True):
+            act(worktree, "touch new; for verb in -u pop 'apply 1' drop clear; do git stash $verb || true; done")
+            act(worktree, "git add new; git commit -qm new; git log --all; git clone -q . ../copy")
+
+        assert await changes(worktree) == ["A new"]
+    assert git(shop, "stash", "list", "--format=%H") == entries
 
 
 async def test_ignored_files_are_included_and_never_land(shop: Path) -> None:

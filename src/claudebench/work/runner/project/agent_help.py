@@ -29,6 +29,7 @@ from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, T
 from claudebench.work.progress import ProgressEvent, ProgressKind, ProgressView, showing_attempt
 from claudebench.work.runner.project.commands import COMMAND_CHARACTERS_MAX, PROBLEM_CHARACTERS_MAX, ProjectCommands
 from claudebench.work.runner.workspace_status import follow_workspace
+from claudebench.work.worktrees.personal_instructions import lend_instructions
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -198,6 +199,7 @@ async def _run_program(
         needs_report=False,
     )
     environment = {**files.environment, "PWD": str(folder)}
+    await lend_instructions(files)
     try:
         with files.protect_settings(is_for_agent=True):
             ending = await runner.run_once(job, program, assignment, environment, [files.lock])

@@ -1,0 +1,85 @@
+"""Lends an agent the instructions that the user keeps out of Git, such as `CLAUDE.local.md`.
+
+The copies are removed before the work is saved. So no commit, hook or check sees them, and each run gets the current
+text.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.base.machine.files import read_small
+
+if TYPE_CHECKING:
+    from claudebench.work.worktrees.checkout import Checkout
+    from claudebench.work.worktrees.directory import WorktreeDirectory
+
+# One list serves all agents, because several read each other's files.
+NAMES = frozenset({"AGENTS.md", "AGENTS.override.md", "CLAUDE.md", "CLAUDE.local.md", "GEMINI.md"})
+"""The files that agents read in any folder."""
+PATHS = (".claude/CLAUDE.md", ".claude/rules/*.md", ".github/copilot-instructions.md", ".github/instructions/*.md")
+"""The files that they read at the top of a repository, as Git's pathspecs."""
+FILES_MAX = 200
+
+
+async def lend_instructions(files: WorktreeDirectory) -> None:
+    """Copy the user's untracked instructions into a worktree, for one run of an agent. They replace no file."""
+    names = await _list_untracked(files.checkout)
+    remove_instructions(files)
+    texts = {name: text for name in names if _has_room(files, name) and (text := _read(files.checkout, name))}
+    if not texts:
+        return
+    # The record comes first, so that the next attempt removes the copies if this worker is killed.
+    files.save(lent_files={name: _digest(text) for name, text in texts.items()})
+    for name, text in texts.items():
+        copy = files.path / name
+        with suppress(FileExistsError, NotADirectoryError):  # the worktree has a file in place of the folder
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(text)
+
+
+def remove_instructions(files: WorktreeDirectory) -> list[str]:
+    """Delete the copies while no program runs in the worktree. Return the names of those that were edited."""
+    if not files.record.lent_files:
+        return []
+    edited = []
+    for name, digest in files.record.lent_files.items():
+        copy = files.path / name
+        if files.is_behind_link(name) or copy.is_symlink() or not copy.is_file():  # a link can lead to the original
+            continue
+        if _digest(read_small(copy) or b"") != digest:
+            edited.append(name)
+        copy.unlink()
+    files.save(lent_files={})
+    return edited
+
+
+async def _list_untracked(checkout: Checkout) -> list[str]:
+    """Return the instructions that a checkout does not track, whether they are ignored or not."""
+    anywhere, at_top = await asyncio.gather(
+        # With `--directory`, Git enters no untracked folder. The instructions in `node_modules` are not the user's.
+        checkout.git.run("ls-files", "-z", "--others", "--directory"),
+        checkout.git.run("ls-files", "-z", "--others", "--", *PATHS),
+    )
+    names = {name for name in anywhere.split("\0") if Path(name).name in NAMES}
+    names.update(filter(None, at_top.split("\0")))
+    return sorted(names, key=lambda name: (name.count("/"), name))[:FILES_MAX]
+
+
+def _has_room(files: WorktreeDirectory, name: str) -> bool:
+    return not files.is_behind_link(name) and not os.path.lexists(files.path / name)
+
+
+def _read(checkout: Checkout, name: str) -> bytes | None:
+    """Return the text of a file. The user's own link is followed, as to a dotfiles folder, but no committed one."""
+    file = checkout.top / name
+    return None if checkout.is_redirected(file) else read_small(Path(os.path.realpath(file)))
+
+
+def _digest(text: bytes) -> str:
+    return hashlib.sha256(text).hexdigest()
