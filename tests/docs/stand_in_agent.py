@@ -60,5 +60,7 @@ def main() -> None:
     sys.stdout.write(f"{line if 'CLAUDEBENCH_TASK' in os.environ else answer}\n")
 
 
-if __name__ == "__main__" and ARGUMENTS != ["--version"]:
+if __name__ == "__main__" and ARGUMENTS == ["auth", "status"]:
+    sys.stdout.write(json.dumps({"loggedIn": True, "authMethod": "claude.ai", "subscriptionType": "max"}))
+elif __name__ == "__main__" and ARGUMENTS != ["--version"]:
     main()

@@ -81,6 +81,7 @@ class ProgressKind(Enum):
     CLOSED = auto()
 
     # The worker as a whole.
+    ACCOUNTS = auto()
     SANDBOX = auto()
     FORGE = auto()
     FORGE_PROBLEM = auto()
@@ -167,6 +168,7 @@ LABELS = {
     ProgressKind.CI_FAILED: "CI failed",
     ProgressKind.MERGED: "merged",
     ProgressKind.CLOSED: "closed",
+    ProgressKind.ACCOUNTS: "accounts",
     ProgressKind.SANDBOX: "sandbox",
     ProgressKind.FORGE: "forge",
     ProgressKind.FORGE_PROBLEM: "forge problem",

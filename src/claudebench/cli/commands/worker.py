@@ -23,7 +23,13 @@ from claudebench.cli.screen.project_dialogue import TerminalDialogue
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
-from claudebench.work.presets.unattended import find_programs, list_version_problems, require_guard, wrap_command
+from claudebench.work.presets.unattended import (
+    describe_accounts,
+    find_programs,
+    list_version_problems,
+    require_guard,
+    wrap_command,
+)
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.programs.sandbox.server_check import require_closed_server
 from claudebench.work.progress import ProgressEvent, ProgressKind
@@ -160,6 +166,7 @@ def work(
         withhold_tokens()
     programs = _choose_programs(command, names)
     checkout = asyncio.run(open_checkout(Path.cwd()))
+    _show_accounts(programs, worker_options)
     forge = _plan_forge(checkout, worker_options, _read_user_token(url, token_file)) if uses_forge else None
     worker_options = worker_options._replace(sandbox=_choose_sandbox(checkout, worker_options))
     client = _connect(url, workspace, token_file)
@@ -223,6 +230,7 @@ def worker(
         raise click.UsageError("Name a PROGRAM, or an agent with --agent.")
     programs = _choose_programs(command, names)
     worker_options = WorkerOptions(**options)
+    _show_accounts(programs, worker_options)
     if asyncio.run(is_sandbox_chosen(Path.cwd())):
         warning = f"{SANDBOX_OFF} · only `claudebench work` uses the sandbox that you chose"
         event = ProgressEvent(ProgressKind.SANDBOX, warning, json_fields={"sandboxed": False})
@@ -272,6 +280,14 @@ def _choose_programs(command: Sequence[str], names: Sequence[str]) -> list[Progr
     if command and names:
         raise SettingsError("use either --agent, or a program after --")
     return [wrap_command(command)] if command else find_programs(names)
+
+
+def _show_accounts(programs: Sequence[Program], options: WorkerOptions) -> None:
+    """Print which account pays for each agent."""
+    if accounts := describe_accounts(programs):
+        text = " · ".join(f"{agent} {description}" for agent, description in accounts.items())
+        event = ProgressEvent(ProgressKind.ACCOUNTS, f"who pays: {text}", json_fields={"accounts": accounts})
+        WorkerDisplay(json=options.json).emit(event)
 
 
 def _connect(url: str, workspace: str | None, token_file: Path | None) -> AsyncClient:

@@ -54,6 +54,13 @@ class Preset(ABC):
         """Return the arguments that open a conversation in a terminal, with hooks on and the user's own permissions."""
         return [*self.model_arguments(model), f"{self.resume_option}={conversation}"]
 
+    def describe_account(self, program: str) -> str | None:  # noqa: ARG002 - for subclasses
+        """Return which account pays, in words that follow the agent's name, or None if that is unknown.
+
+        It makes no model request, and returns no secret. It may raise OSError or ValueError for broken settings.
+        """
+        return None
+
     @abstractmethod
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record the facts of one output event in `ending`, and yield the texts to show for it.

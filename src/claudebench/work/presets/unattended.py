@@ -65,6 +65,14 @@ class AgentProgram(Program):
         program.name = str(AgentChoice(split_agent(self.name).agent, model))
         return program
 
+    def describe_account(self) -> str:
+        """Return which account pays for the agent's requests, such as `uses your ChatGPT login`."""
+        description = None
+        if not self._is_custom:  # the user's own command can choose any account
+            with suppress(OSError, ValueError):  # the agent reports its broken settings when it runs
+                description = self._preset.describe_account(self.command[0])
+        return description or "uses an unknown account"
+
     def launch(self, assignment: Assignment) -> Launch:
         """Return the command, input and variables for one run. Raise Unguarded if the guard would not check it."""
         self.require_guard(assignment.directory)
@@ -202,6 +210,12 @@ def require_guard(program: Program, directory: Path, url: str) -> bool:
     program.url = url
     program.require_guard(directory)
     return True
+
+
+def describe_accounts(programs: Sequence[Program]) -> dict[str, str]:
+    """Return which account pays for each agent, by the agent's name without its model. Other programs are left out."""
+    agents = {split_agent(program.name).agent: program for program in programs if isinstance(program, AgentProgram)}
+    return {name: program.describe_account() for name, program in agents.items()}
 
 
 def list_version_problems(programs: Sequence[Program]) -> list[str]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.agents.adapters.claude_code.settings_check import HOOKS_ON
 from claudebench.client.worker.job import OutputText
+from claudebench.work.presets.claude_code import account
 from claudebench.work.presets.preset import Json, Preset, describe_call, describe_retry, record_retry
 from claudebench.work.programs.failure import FailureKind, RunFailure, classify_status
 
@@ -48,10 +49,17 @@ class ClaudeCodePreset(Preset):
         """Return how to start a run, with the prompt as a JSON message on standard input."""
         # With `client_composed`, neither @path nor /command is expanded.
         message = {"type": "user", "client_composed": True, "message": {"role": "user", "content": assignment.prompt}}
-        return super().launch(command, assignment._replace(prompt=json.dumps(message) + "\n"))
+        launch = super().launch(command, assignment._replace(prompt=json.dumps(message) + "\n"))
+        return _without_declined_key(launch, assignment)
+
+    def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
+        return _without_declined_key(launch, assignment)
 
     def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:
         return [HOOKS_ON, *super().interactive_arguments(program, conversation, model)]
+
+    def describe_account(self, program: str) -> str | None:
+        return account.describe_account(program)
 
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
@@ -125,6 +133,10 @@ def _classify(result: Json) -> FailureKind:
         case {"terminal_reason": "api_error"}:  # the request has got no response
             return FailureKind.UNREACHABLE
     return FailureKind.TASK
+
+
+def _without_declined_key(launch: Launch, assignment: Assignment) -> Launch:
+    return launch._replace(variables={**launch.variables, **account.withhold_declined_key(assignment.sandbox)})
 
 
 def _describe(block: Json) -> OutputText:

@@ -17,6 +17,7 @@ from claudebench.agents.setup.json_settings import NAME
 from claudebench.agents.setup.settings_files import decode, user_folder
 from claudebench.base.machine.files import open_regular
 from claudebench.client.worker.job import OutputText
+from claudebench.work.presets.codex import account
 from claudebench.work.presets.preset import Json, Preset, describe_call
 from claudebench.work.presets.sandbox.needs import SERVER_VARIABLES
 from claudebench.work.presets.sandbox.storage import create_conversation_folder
@@ -90,6 +91,9 @@ class CodexPreset(Preset):
 
     def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:  # noqa: ARG002
         return ["resume", HOOKS_ON, HOOKS_TRUSTED, *_overrides(""), *self.model_arguments(model), "--", conversation]
+
+    def describe_account(self, program: str) -> str | None:  # noqa: ARG002
+        return account.describe_account()
 
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""

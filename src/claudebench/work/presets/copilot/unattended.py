@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from uuid import uuid4
 
 from claudebench.client.worker.job import OutputText
+from claudebench.work.presets.copilot import account
 from claudebench.work.presets.preset import Json, Preset, describe_call
 from claudebench.work.programs.failure import FailureKind, RunFailure, classify_status
 
@@ -38,6 +39,9 @@ class CopilotPreset(Preset):
             assignment.on_conversation(conversation)
             assignment = assignment._replace(conversation=conversation)
         return super().launch(command, assignment)
+
+    def describe_account(self, program: str) -> str | None:  # noqa: ARG002
+        return account.describe_account()
 
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""

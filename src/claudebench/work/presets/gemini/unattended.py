@@ -11,6 +11,7 @@ import msgspec
 
 from claudebench.agents.protocol.arguments import fill_arguments
 from claudebench.client.worker.job import OutputText
+from claudebench.work.presets.gemini import account
 from claudebench.work.presets.preset import Json, Preset, describe_call
 from claudebench.work.programs.failure import FailureKind, RunFailure, classify_status
 from claudebench.work.programs.program import Launch
@@ -48,6 +49,9 @@ class GeminiPreset(Preset):
     def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:
         # Hooks need a trusted folder.
         return ["--skip-trust", *super().interactive_arguments(program, conversation, model)]
+
+    def describe_account(self, program: str) -> str | None:  # noqa: ARG002
+        return account.describe_account()
 
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it.
