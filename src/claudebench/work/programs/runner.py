@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from codecs import getincrementaldecoder
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -44,6 +43,7 @@ from claudebench.work.model import (
     keep_last_words,
     read_metadata,
 )
+from claudebench.work.programs.output_lines import LineSplitter
 from claudebench.work.programs.activity import wait_for_silence
 from claudebench.work.programs.failure import FailureKind
 from claudebench.work.programs.pool import TRY_LATER
@@ -64,7 +64,6 @@ if TYPE_CHECKING:
     from claudebench.work.programs.program import Program
 
 END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
-LINE_CHARACTERS_MAX = 1_048_576  # an agent prints each event as one line
 CUT = "[ClaudeBench: the output is too long; the rest is not stored]"
 TOOL_LOG_BYTES_MAX = 70_000  # of a setup or a hook, so that the task's 1 MiB is left for its agent
 RETRY_S = 1.0
@@ -93,23 +92,17 @@ class ProgramOutput:
         self._job = job
         self._emit = emit
         self._read = read or (lambda line: [OutputText(kind, line)])
-        self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
-        self._incomplete_line = ""
+        self._lines = LineSplitter()
         self._log_bytes_left = OUTPUT_MAX - len(CUT) - 1 if kind == "log" else TOOL_LOG_BYTES_MAX
         self._tail = ""
 
     def add(self, output: bytes) -> None:
         """Add a chunk of output, which can end within a line or a character."""
-        *lines, self._incomplete_line = (self._incomplete_line + self._decode(output)).split("\n")
-        self._store(lines)
-        if len(self._incomplete_line) > LINE_CHARACTERS_MAX:
-            self.finish()
+        self._store(self._lines.add(output))
 
     def finish(self) -> None:
         """Store the last line although no line break follows."""
-        if self._incomplete_line:
-            self._store([self._incomplete_line])
-            self._incomplete_line = ""
+        self._store(self._lines.finish())
 
     def _store(self, lines: list[str]) -> None:
         """Translate complete lines, and store each run of one kind as one text, in which secrets can span lines."""

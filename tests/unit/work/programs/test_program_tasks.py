@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 
 import pytest
@@ -11,6 +12,7 @@ from claudebench.agents.protocol.arguments import check_command, fill_arguments
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.worker.job import OUTPUT_MAX, FailTask
 from claudebench.errors import SettingsError
+from claudebench.work.programs.output_lines import OMITTED, LineSplitter
 from claudebench.work.programs.runner import CUT, END_CHARACTERS_MAX, ProgramOutput
 from claudebench.work.programs.scaling import choose_concurrency
 from claudebench.work.progress import ProgressEvent, ProgressKind
@@ -93,6 +95,22 @@ def test_long_output_is_cut() -> None:
     assert lines[-1] == "the end"
     assert len(str(output)) == END_CHARACTERS_MAX
     assert str(output).endswith("xxx\nthe end")
+
+
+@pytest.mark.parametrize("chunk_bytes", [4_099, 65_536])
+def test_a_screenshot_leaves_its_event_readable(chunk_bytes: int) -> None:
+    """An event of many megabytes keeps its short fields, wherever its chunks end, and later events are read."""
+    image = 'é\\"\n' * 500_000
+    events = [{"data": image, "id": 'call "1"', "again": [image]}, {"rows": ["x"] * 500_000}, {"id": "later"}]
+    printed = "".join(f"{json.dumps(event, ensure_ascii=False)}\n" for event in events).encode()
+    splitter = LineSplitter()
+
+    chunks = (printed[start : start + chunk_bytes] for start in range(0, len(printed), chunk_bytes))
+    screenshot, too_long, later = (line for chunk in chunks for line in splitter.add(chunk))
+
+    assert json.loads(screenshot) == {"data": OMITTED, "id": 'call "1"', "again": [OMITTED]}
+    assert too_long == OMITTED
+    assert json.loads(later) == {"id": "later"}
 
 
 @pytest.mark.parametrize(
