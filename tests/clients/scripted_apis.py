@@ -58,6 +58,7 @@ class ScriptedApi(ScriptedModel):
         self.request: Json = {}
         self.requests: list[Json] = []
         self.model_names: list[str] = []  # of the requests with tools
+        self.credentials: set[str] = set()  # the keys and tokens of all requests
         self._http.RequestHandlerClass = type("Handler", (_RefusingHandler,), {"model": self})
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
@@ -88,6 +89,7 @@ class _RefusingHandler(_Handler):
             raise UnknownModel({"type": "not_found_error", "code": 404, "message": message}, {})
         if request.get("tools"):
             self.model.model_names.append(name)
+        self.model.credentials.update(filter(None, map(self.headers.get, ("authorization", "x-api-key"))))
         return super()._answer(request)
 
     def do_POST(self) -> None:  # noqa: N802 - the name of the base class

@@ -1,6 +1,6 @@
 -- runs: what happens while a worker runs a program for a task. The worker reads it when the program has ended.
 -- uses  task persons agent_sessions
--- KEYS  task work session
+-- KEYS  task work session unwatched
 --
 -- A task keeps the record of its latest run, with these fields:
 --   epoch           the attempt to which the run belongs
@@ -39,6 +39,16 @@ end
 local function task_of_run(i)
   local t = running_task(started_for(i))
   if t and member_of(t.owner) == member_of(i) then return t end
+end
+
+-- Returns whether session i ends with an attempt, and that attempt is over. A takeover is an attempt of its own.
+local function has_outlived_attempt(i)
+  local n = redis.call('ZSCORE', k_unwatched, i)
+  if not n then return false end
+  local t = load_task(n)
+  local _, epoch = started_for(i) -- nil before the session's first hook, and after its end
+  if not t or epoch and tonumber(epoch) ~= t.epoch then return true end
+  return t.status ~= 'in_progress' and not (t.status == 'pending' and is_taken_over(t))
 end
 
 local function new_run(t) return {epoch = t.epoch, asked = {}, questions = {}, refused = {}} end

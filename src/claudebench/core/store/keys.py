@@ -196,6 +196,12 @@ KEYS: dict[str, Key] = {
             "`checkout` and `repository`. `idleAfter`: the prompt that the session finished before it became idle and "
             "could be woken.",
         ),
+        Key(
+            "unwatched",
+            "unwatched",
+            "zset",
+            "Sessions that end with a task's attempt, because no server can watch their process: instance -> task.",
+        ),
         Key("subagents", "subagents:{i}", "hash", "A session's subagents: subagent id -> instance. At most 1,000."),
         Key(
             "recent",

@@ -362,6 +362,8 @@ class ProgramRunner:
             ending.is_over_budget = True
         if self.budgets:
             await self.budgets.finish(job, program, ending)
+        if session := ending.report.instance_id:  # a killed agent sends no hook, and a sandbox hides its process
+            await self.server.hook.session_end(instance_id=session, reason="program exited")
 
     async def _replace_token(
         self, job: Job, program: Program, assignment: Assignment, env: dict[str, str]

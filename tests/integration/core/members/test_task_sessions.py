@@ -7,18 +7,15 @@ import json
 import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
-from unittest.mock import AsyncMock
 
 import pytest
 from tests.support.undo import wait_for_gaps
 
-from claudebench.agents.domains.sessions.attempts import SESSIONS_MAX, AttemptSessions
 from claudebench.agents.programs.light_http import SANDBOX_VARIABLE, post
 from claudebench.agents.programs.outage import Outage
 from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
 from claudebench.agents.protocol.instructions import announce_instructions
-from claudebench.base.identity import Identity
-from claudebench.errors import Unauthorized
+from claudebench.errors import NotFound, Unauthorized
 from claudebench.server.app import COMMANDS
 from claudebench.server.router import GET_PATHS, STREAM_PATHS
 from claudebench.work.runner import prompts
@@ -36,6 +33,7 @@ FORGED = {
     "claudebench-instance": "claude-1",
     "claudebench-pids": str(os.getpid()),
 }
+TOKEN_SESSIONS_MAX = 500  # as in open.lua
 LIST_FILES = {"tool_name": "Bash", "tool_input": {"command": "ls"}}
 
 
@@ -238,11 +236,13 @@ async def test_its_output_cannot_pass_for_the_check(team: Team, confined: Hooked
     assert [part["kind"] for part in (await team.agents.call("task.output", id="t-1", parts=True))["parts"]] == ["log"]
 
 
-def test_the_session_limit_is_for_the_whole_attempt() -> None:
-    """Another loopback address does not give a token room for more sessions."""
-    sessions = AttemptSessions(AsyncMock())
-    caller = partial(Identity, workspaces=("shop",), task="t-1")
-    for number in range(SESSIONS_MAX):
-        sessions.add(caller(address="127.0.0.1"), f"claude-{number}")
+async def test_the_sessions_of_an_attempt_are_limited(team: Team, confined: HookedAgent) -> None:
+    """A token cannot fill the workspace with sessions, not even with ended ones."""
+    await confined.hook("SessionStart")
+    await confined.hook("SessionEnd")
+    for number in range(TOKEN_SESSIONS_MAX):
+        await confined.hook("SessionStart", session_id=f"s{number}")
 
-    assert sessions.is_full(caller(address="127.0.0.2"))
+    await team.agents.call("session.get", id=f"claude-{TOKEN_SESSIONS_MAX + 1}")
+    with pytest.raises(NotFound):
+        await team.agents.call("session.get", id=f"claude-{TOKEN_SESSIONS_MAX + 2}")

@@ -99,14 +99,11 @@ class SessionRegistration:
         # In progress, by session and subagent id.
         self._registrations: dict[tuple[str, str], asyncio.Task[Session]] = {}
         self._process_locks: WeakValueDictionary[Process, asyncio.Lock] = WeakValueDictionary()
-        self.attempts = AttemptSessions(self.end)
 
     async def register(self, request: SessionRequest) -> Session:
         """Register the session or the subagent that sent a request. Requests that arrive meanwhile share the result."""
         clues = request.clues
         if len(clues.session_id) > ID_MAX or len(clues.subagent_id) > ID_MAX:
-            return request.without_instance()
-        if request.who.task and self.attempts.is_full(request.who):
             return request.without_instance()
         if request.is_late:
             return await self._register(request)
@@ -246,14 +243,13 @@ class SessionRegistration:
             process=process,
             started_by=self._find_starter(process, workspace) if process else "",
             role=await self._checkouts.find_role(clues.cwd, host) if clues.cwd else "",
+            task=request.who.task,
         )
         instance = await self._store.open(spec, request.meta, former_id=former_id, is_late=request.is_late)
         session = Session(workspace, instance, clues.session_id, clues.agent, clues.subagent_id)
         if instance and not request.is_late:
             if process:
                 await self._liveness.watch(session, process)  # if this fails, the next request repeats it
-            if request.who.task:
-                self.attempts.add(request.who, instance)
             self._known.add(session, process)
         return session
 
@@ -287,7 +283,7 @@ class SessionDirectory:
         self._registration = SessionRegistration(store, self._known, self._liveness, checkouts, server_workspace)
         self._activity = ActivityWriter(store, checkouts, on_gone=self._known.set_ended)
         self.calls = self._activity.running
-        self.attempts = self._registration.attempts
+        self.attempts = AttemptSessions(store, self._known)
 
     async def run(self) -> None:
         """End sessions when their process ends."""

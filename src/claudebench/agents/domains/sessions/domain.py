@@ -23,7 +23,7 @@ from claudebench.agents.repository.checkouts import CheckoutFinder
 from claudebench.agents.undo.snapshots import Snapshots
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.core.rpc.dispatcher import Dispatcher
+from claudebench.core.store.workspaces import Workspaces
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -55,6 +55,6 @@ DOMAIN = Domain(
     services=_services,
     background=lambda server: {
         "sessions": server[SessionDirectory].run,
-        "sessions of task tokens": lambda: server[SessionDirectory].attempts.run(server[Dispatcher]),
+        "sessions of attempts": lambda: server[SessionDirectory].attempts.run(server[Workspaces]),
     },
 )

@@ -31,7 +31,8 @@ DENIED = LuaScript(__package__, "denied")
 PROCESSES = LuaScript(__package__, "processes")
 COUNT = LuaScript(__package__, "count")
 WORKER_TASK = LuaScript(__package__, "worker_task")
-SCRIPTS = (WORKER_TASK, OPEN, CLOSE, OBSERVE, LIST, GET, DENIED, PROCESSES, COUNT)
+OUTLIVED = LuaScript(__package__, "outlived")
+SCRIPTS = (WORKER_TASK, OPEN, CLOSE, OUTLIVED, OBSERVE, LIST, GET, DENIED, PROCESSES, COUNT)
 
 # An agent can wait for its user for hours. On this machine, a session ends with its process instead.
 SESSION_TIMEOUT_MS = 43_200_000
@@ -59,7 +60,7 @@ class SessionSpec(NamedTuple):
     """What is stored about a session or a subagent. `parent` is the instance of a subagent's session.
 
     `started_by` is the session whose tool call has started the process, as `session in workspace` if it has another.
-    `role` is the role of its checkout, see `CheckoutFinder.find_role`.
+    `role` is the role of its checkout, see `CheckoutFinder.find_role`. `task` is the task of its token, if any.
     """
 
     workspace: str
@@ -73,6 +74,7 @@ class SessionSpec(NamedTuple):
     started_by: str = ""
     machine: str = ""
     role: str = ""
+    task: str = ""
 
 
 class Presence(NamedTuple):
@@ -158,6 +160,7 @@ class SessionStore:
             SESSION_TIMEOUT_MS,
             int(is_late),
             int(is_person),
+            spec.task.removeprefix("t-"),
         )
         return str(instance.decode())
 
@@ -169,9 +172,19 @@ class SessionStore:
         `is_lost` counts the tasks as lost by their worker.
         """
         position, *released = await self.connection.change(
-            CLOSE, origin, instance, str(process or ""), int(is_lost), _encode(reason)
+            CLOSE, origin, instance, str(process or ""), int(is_lost), _encode(reason), 0
         )
         return Change(position.decode(), [f"t-{n}" for n in released])
+
+    async def list_outlived(self, workspace: str) -> list[str]:
+        """Return sessions without a known process whose attempt is over."""
+        return [instance.decode() for instance in await self.connection.run(OUTLIVED, workspace, self.given_ms())]
+
+    async def close_outlived(self, workspace: str, instance: str) -> bool:
+        """End a session of `list_outlived`, unless it was resumed meanwhile. Return whether this has ended it."""
+        origin = Origin(workspace, given_ms=self.given_ms())
+        position, *_ = await self.connection.change(CLOSE, origin, instance, "", 0, _encode("attempt ended"), 1)
+        return bool(position)
 
     def observe(
         self, session: Session, activity: Activity | None = None, presence: Presence | None = None

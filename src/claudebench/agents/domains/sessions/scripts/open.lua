@@ -2,13 +2,14 @@
 --
 -- flags  allow-oom
 -- uses  numbers sweep event refuse clock expiry todo_lists todo_tasks
--- KEYS  sessions subagents agents session recent inst alive held memory
+-- KEYS  sessions subagents agents session recent inst alive held memory unwatched
 -- ARGV  given_ms actor meta id former parent agent doc details process started_by roles timeout_ms is_late
--- ARGV  is_person number
+-- ARGV  is_person n number
 -- `id` is the one that the agent gave, `parent` the instance of a subagent's session. If there is a session `former`,
 -- it gets the new id. A late request, which is a remainder of earlier work, registers nothing. `started_by` is the
 -- session that has started the process, or ''. A user's name has no number, unless it is taken.
 -- `roles` is the role of its checkout between commas, or ',,' if its directory is unknown.
+-- `n` is the task of the caller's task token, or ''.
 -- Returns {position, instance}; the position is '' if nothing was registered, the instance '' if there is none.
 
 -- Deletes what is stored about agent sessions that ended long ago.
@@ -45,6 +46,7 @@ end
 
 local INSTANCES_MAX = 10000
 local SUBAGENTS_MAX = 1000
+local TOKEN_SESSIONS_MAX = 500 -- of one attempt, with subagents and those that have ended
 local index = parent == '' and k_sessions or k_subagents(parent)
 local instance = redis.call('HGET', index, id)
 local renamed = not instance and former ~= '' and redis.call('HGET', index, former)
@@ -56,6 +58,7 @@ if not is_registered and redis.call('ZCARD', k_alive) >= INSTANCES_MAX then
     'reason', 'instances', 'limit', INSTANCES_MAX)
 end
 if not instance and parent ~= '' and redis.call('HLEN', index) >= SUBAGENTS_MAX then return {'', parent} end
+if not instance and n ~= '' and redis.call('ZCOUNT', k_unwatched, n, n) >= TOKEN_SESSIONS_MAX then return {'', ''} end
 
 local function is_taken(name) return redis.call('EXISTS', k_inst(name), k_session(name)) > 0 end
 if not instance then
@@ -77,6 +80,7 @@ if renamed or not is_registered then redis.call('HSET', k_session(instance), 'id
 if process ~= '' or not is_registered then
   redis.call('HSET', k_session(instance), 'process', process, 'startedBy', started_by)
 end
+if n ~= '' then redis.call('ZADD', k_unwatched, n, instance) end
 if parent == '' then
   redis.call('ZADD', k_recent, now_ms, instance)
   delete_old_sessions()

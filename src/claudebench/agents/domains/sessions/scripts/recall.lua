@@ -2,11 +2,16 @@
 -- With `n`, a worker has started the session for this task, and the session gets the comments on it.
 --
 -- uses  clock session
--- KEYS  sigs memory work
+-- KEYS  sigs memory work unwatched
 -- ARGV  given_ms instance n
 -- Returns {free tasks, {n, doc, row, result, error, text, metadata, comments, ...}, memory}. Without a task in
 -- progress, the list has the task that the session worked on last, if it is not finished.
-if n ~= '' then join_run(instance, n) else redis.call('HDEL', k_work(instance), 'startedFor') end
+if n ~= '' then
+  join_run(instance, n)
+else -- the user can have resumed a worker's conversation
+  redis.call('HDEL', k_work(instance), 'startedFor')
+  redis.call('ZREM', k_unwatched, instance)
+end
 local tasks = current_tasks(instance)
 local held = {}
 if not tasks[1] then

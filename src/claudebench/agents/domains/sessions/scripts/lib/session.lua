@@ -1,6 +1,6 @@
 -- session: the work of an agent session.
 -- uses  task refuse agent_sessions claiming clock path_leases runs instructions
--- KEYS  held work session ready inst task comments
+-- KEYS  held work session ready inst task comments unwatched
 
 -- The tasks that an agent session works on.
 -- Defines current_tasks(i) -> tasks in progress, most urgent first; choose(i, n) -> the task n, or for '' the one that
@@ -102,6 +102,8 @@ local function join_run(i, n)
   local t = load_task(n)
   set_work(i, 'startedFor', n .. ' ' .. (t and t.epoch or 0))
   if not t or member_of(t.owner) ~= member_of(i) then return end
+  local has_no_process = redis.call('HGET', k_session(i), 'process') == ''
+  if has_no_process and t.status == 'in_progress' then redis.call('ZADD', k_unwatched, n, i) end
   if is_helper(i, n) then return end -- it must not take the agent's instructions
   local progress = load_progress(t)
   local has_prompt = prompt_code(t) ~= ''
