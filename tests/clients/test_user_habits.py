@@ -13,11 +13,14 @@ from tests.clients.agents import AGENTS, shell, tool
 from tests.clients.scripted_apis import ScriptedApi
 from tests.integration.repositories import git, scratch_repository, write_files
 
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from tests.clients.agents import User
     from tests.clients.scripted_apis import Step
+
+    from claudebench.testing import Server
 
 pytestmark = pytest.mark.clients
 CLAUDE = "claude-code"
@@ -120,12 +123,14 @@ async def test_a_screenshot_does_not_end_the_output(option: str, user: User) -> 
 
 
 @pytest.mark.parametrize("option", SANDBOX_OPTIONS)
-async def test_a_stopped_agent_has_ended_and_is_counted(option: str, user: User) -> None:
+async def test_a_stopped_agent_has_ended_and_is_counted(option: str, user: User, server: Server) -> None:
     """After its report, Claude Code is listed as ended, and all its requests are counted."""
     scratch_repository(user.repository, {"README": "hello\n"})
 
-    api, printed = await work(user, CLAUDE, option, shell(CLAUDE, "touch new.py"))
+    api, _ = await work(user, CLAUDE, option, shell(CLAUDE, "touch new.py"))
 
-    sessions = json.loads(await user.claudebench("agent", "list", "--json"))["sessions"]
+    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
+        sessions = (await client.call("session.list"))["sessions"]
+        usage = await client.call("usage.list", tasks=["t-1"])
     assert [session["state"] for session in sessions] == ["ended"]
-    assert f"{len(api.model_names)} requests" in printed
+    assert usage["total"]["requests"] == len(api.model_names) == 2

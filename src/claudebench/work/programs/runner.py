@@ -43,9 +43,9 @@ from claudebench.work.model import (
     keep_last_words,
     read_metadata,
 )
-from claudebench.work.programs.output_lines import LineSplitter
 from claudebench.work.programs.activity import wait_for_silence
 from claudebench.work.programs.failure import FailureKind
+from claudebench.work.programs.output_lines import LineSplitter
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line

@@ -31,7 +31,8 @@ async def lend_instructions(files: WorktreeDirectory) -> None:
     """Copy the user's untracked instructions into a worktree, for one run of an agent. They replace no file."""
     names = await _list_untracked(files.checkout)
     remove_instructions(files)
-    texts = {name: text for name in names if _has_room(files, name) and (text := _read(files.checkout, name))}
+    missing = [name for name in names if _has_room(files, name)]
+    texts = {name: text for name in missing if (text := _read(files.checkout, name))}
     if not texts:
         return
     # The record comes first, so that the next attempt removes the copies if this worker is killed.

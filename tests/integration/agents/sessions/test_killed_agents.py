@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 CALL = {"tool_name": "Bash", "tool_input": {"command": "ls"}}
 SILENT_AGENT = """
 import json, os, sys, urllib.request
-event = json.dumps({"hook_event_name": "SessionStart", "session_id": "s"}).encode()
+event = json.dumps({"hook_event_name": "SessionStart", "session_id": "silent"}).encode()
 headers = {"content-type": "application/json", "claudebench-task": os.environ["CLAUDEBENCH_TASK"]}
 urllib.request.urlopen(urllib.request.Request(sys.argv[1], event, headers))
 """
@@ -32,7 +32,7 @@ urllib.request.urlopen(urllib.request.Request(sys.argv[1], event, headers))
 async def work_on_task(client: RawClient, session: str = "s", task: str = "t-1") -> None:
     """Send the hooks of an agent that starts, and then calls a tool."""
     for name in ("SessionStart", "PreToolUse"):
-        event = {"hook_event_name": name, "session_id": session, **CALL}
+        event = {"hook_event_name": name, "session_id": client.path.replace("/", "") + session, **CALL}
         headers = {"claudebench-task": task} if task else {}
         await client.post(client.path.replace("/rpc", "/hooks/claude-code"), json.dumps(event).encode(), headers)
 
@@ -99,5 +99,5 @@ async def test_the_worker_ends_the_session_of_its_program(shared: Server, asking
 
     await run_worker(AsyncClient(shared.url, workspace=asking.path.split("/")[2]), plan, WorkerDisplay(json=True))
 
-    events = (await asking.call("event.read", types=["instance.unregistered"]))["events"]
+    events = (await asking.call("event.list", types=["instance.unregistered"]))["events"]
     assert events[0]["payload"] == {"instanceId": "claude-1", "reason": "program exited"}

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.agents.adapters.claude_code.settings import user_servers
+from claudebench.agents.adapters.claude_code.settings import user_servers, user_settings
 from claudebench.agents.setup.json_settings import section
-from claudebench.work.presets.sandbox.needs import read_json
+from claudebench.work.presets.sandbox.needs import is_switched_on, read_json
 
 if TYPE_CHECKING:
     from claudebench.work.programs.sandbox.sandbox import Sandbox
@@ -67,7 +67,8 @@ def withhold_declined_key(sandbox: Sandbox | None) -> dict[str, str]:
     """Return the variables that keep Claude Code from using a declined key, or none if there is no such key."""
     if not _is_key_declined():
         return {}
-    if sandbox and KEY not in sandbox.project.sandbox_variables:
+    is_kept_from_sandbox = sandbox and KEY not in sandbox.project.sandbox_variables
+    if is_kept_from_sandbox or _hides_keys_from_shell():
         return {KEY: ""}
     # The project's tests can need the key. Claude Code's shell reads CLAUDE_ENV_FILE before each command.
     return {
@@ -88,6 +89,12 @@ def _is_key_declined() -> bool:
         return False
     ending = key[-REMEMBERED_CHARACTERS:]
     return ending in answers.get("rejected", ()) and ending not in answers.get("approved", ())
+
+
+def _hides_keys_from_shell() -> bool:
+    """Return whether the user has told Claude Code to remove keys from the environment of its commands."""
+    variables = {**os.environ, **section(read_json(user_settings(Path.home())), "env")}
+    return is_switched_on(variables.get("CLAUDE_CODE_SUBPROCESS_ENV_SCRUB"))
 
 
 def _name_account(status: ClaudeLoginStatus) -> str | None:
