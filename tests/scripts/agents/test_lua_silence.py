@@ -14,14 +14,16 @@ if TYPE_CHECKING:
 
 
 async def test_a_working_session_without_hooks_is_silent(ledger: Ledger) -> None:
-    """A session is silent after five minutes without a hook, unless a tool call runs or it waits for its user."""
+    """A session is silent after five minutes without a hook, unless it runs a tool, is idle or has a worker."""
     store = SessionStore(ledger.connection, lambda: str(ledger.now_ms))
     working = Activity("working", "", [])
     idle = Activity("idle", "", [])
-    for id_, is_calling, activity in (("thinks", False, working), ("tests", True, working), ("waits", False, idle)):
+    sessions = (("thinks", False, working), ("tests", True, working), ("waits", False, idle), ("task", False, working))
+    for id_, is_calling, activity in sessions:
         instance = await store.open(SessionSpec(ledger.workspace, "claude", id_))
         session = Session(ledger.workspace, instance, id_, "claude")
         await store.observe(session, activity, Presence(is_calling, ("shop", "host:/shop")))
+    await store.find_worker_task(ledger.workspace, "claude-4", named="t-1")
 
     async def silent() -> list[str]:
         now_ms, *rows = await store.read_latest(ledger.workspace, 10)

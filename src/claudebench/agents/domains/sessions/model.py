@@ -63,7 +63,8 @@ class SessionInfo(msgspec.Struct, rename="camel"):
 
     `activeMs` is the time since the activity began. If a session is not `guarded`, it has sent no hook since its start,
     and its tool calls are not checked. People who take tasks in a terminal need no guard. A session is `silent` if it
-    works but has sent no hook for five minutes, or for an hour while a tool call runs.
+    works but has sent no hook for five minutes, or for an hour while a tool call runs. A worker's agent is never
+    `silent`, because its worker watches it.
     """
 
     workspace: str

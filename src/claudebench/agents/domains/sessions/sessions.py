@@ -147,7 +147,7 @@ def _memory_item(now_ms: int, entry: _MemoryEntry, *, is_delivered: bool = True)
 def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: str = "") -> model.SessionInfo:
     """Return a session from a row of the scripts `list` and `get`. Only a shared server has an `own_machine`."""
     instance, details_json, process, state, activity, since_ms, seen_ms, calling, ended_ms, *work = row
-    plan, awaited, n, text, deadlock, kind, subject = work
+    plan, awaited, n, text, deadlock, kind, subject, has_worker = work
     details = _decode_details(details_json or b"{}")
     name = instance.decode()
     shown: Literal["working", "idle", "ended"]
@@ -165,6 +165,7 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
         kind = b"asking"
         subject = activity.removeprefix(old_question)
     silent_after_ms = SILENT_CALL_MS if calling == b"1" else SILENT_MS
+    may_be_silent = shown == "working" and not has_worker  # a worker notices by itself if its agent stalls
     return model.SessionInfo(
         workspace=workspace,
         instance_id=name,
@@ -177,7 +178,7 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
         activity_subject=UNSET if ended_ms else subject.decode() or UNSET,
         active_ms=_age_ms(now_ms, ended_ms or since_ms or now_ms),
         directory=details.directory,
-        silent=bool(shown == "working" and seen_ms and _age_ms(now_ms, seen_ms) >= silent_after_ms),
+        silent=bool(may_be_silent and seen_ms and _age_ms(now_ms, seen_ms) >= silent_after_ms),
         seen_ms=_age_ms(now_ms, seen_ms) if seen_ms else UNSET,
         waits_for=awaited.decode() or UNSET,
         deadlock=[_needed_file(holder, key) for holder, key in deadlock] or UNSET,

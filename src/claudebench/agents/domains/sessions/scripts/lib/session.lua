@@ -156,7 +156,7 @@ end
 
 -- What an agent session does now.
 -- Defines session_row(i) -> {i, details, process, state, activity, since, seen, calling, ended, plan, awaited, n, text,
--- deadlock, kind of activity, its subject}.
+-- deadlock, kind of activity, its subject, 1 if a worker has started it}.
 -- Missing values are ''. `seen` is the ms of its last hook, `calling` is 1 if a tool call ran then,
 -- `awaited` is a file that another session has. The text of its task n can be cut off. `deadlock` is the result of
 -- find_deadlock if i has to hand over a file, else empty. The task can be that for which a worker runs the session.
@@ -180,5 +180,6 @@ local function session_row(i)
   row[#row + 1] = must_give_way and deadlock or {}
   row[#row + 1] = kind
   row[#row + 1] = subject
+  row[#row + 1] = started_for(i) and 1 or 0
   return row
 end
