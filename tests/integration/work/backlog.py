@@ -124,6 +124,11 @@ class Backlog:
         async with self._server.client(workspace=self.address[-1], token=self._server.operator_token) as user:
             await user.call(method, id=task_id, **params)
 
+    async def resume(self) -> None:
+        """End the workers' pauses."""
+        token_file = str(self._server.data_dir / "token")
+        await run_command(self.shop, "resume", *self.address, "--token-file", token_file, environment=self.variables)
+
     async def request_merge(self, task_id: str) -> None:
         """Approve a task's change and request its merge, as the dashboard does."""
         change = {"id": task_id, "digest": (await self.change(task_id))["digest"]}

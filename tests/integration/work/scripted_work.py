@@ -1,7 +1,7 @@
 """`claudebench work` with a script that gets a prompt and has conversations, as a coding agent does.
 
 `PYTEST_CONSTANTS` is a JSON object that replaces constants, such as
-`{"claudebench.work.runner.prompts.SLOW_CHECK_S": 0}`.
+`{"claudebench.work.runner.prompts.SLOW_CHECK_S": 0}`. With `PYTEST_AS_CLAUDE`, the script prints Claude Code's events.
 """
 
 from __future__ import annotations
@@ -13,9 +13,12 @@ import secrets
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
+from claudebench.work.presets.unattended import AgentProgram
 from claudebench.work.programs.program import Program
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from claudebench.client.worker.job import OutputText
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
@@ -38,8 +41,25 @@ class ConversingProgram(Program):
         return []
 
 
+class ScriptedClaude(AgentProgram):
+    """A script whose output the preset of Claude Code reads. It receives `$PROMPT` and `$RESUMED`, and has no hooks."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        super().__init__("claude-code", "claude", command)
+        self.has_hooks = False
+
+    def launch(self, assignment: Assignment) -> Launch:
+        """Start the script as a command of the user."""
+        variables = {"PROMPT": assignment.prompt, "RESUMED": assignment.conversation}
+        return Program.launch(self, assignment)._replace(variables=variables)
+
+
 if __name__ == "__main__":
-    patch("claudebench.cli.commands.worker.wrap_command", ConversingProgram).start()
+    if "PYTEST_AS_CLAUDE" in os.environ:
+        patch("claudebench.cli.commands.worker.wrap_command", ScriptedClaude).start()
+        patch("claudebench.cli.commands.worker.require_guard", return_value=False).start()
+    else:
+        patch("claudebench.cli.commands.worker.wrap_command", ConversingProgram).start()
     for name, value in json.loads(os.environ["PYTEST_CONSTANTS"]).items():
         patch(name, value).start()
     runpy.run_module("claudebench", run_name="__main__")

@@ -42,6 +42,12 @@ class WallClock:
     """The clock of the pool, which moves only when a test sets it."""
 
     now = time.time()
+    reads = 0
+
+    def read(self) -> float:
+        """Return the time."""
+        self.reads += 1
+        return self.now
 
 
 class PausingWorker:
@@ -53,8 +59,8 @@ class PausingWorker:
         self.events: list[str] = []
         self.runs: list[tuple[str, str]] = []
         self._run = run
-        programs = [Program([name]) for name in names.split()]
-        self.pool = ProgramPool(programs, client, lambda event: self.events.append(event.text))
+        self.programs = [Program([name]) for name in names.split()]
+        self.pool = ProgramPool(self.programs, client, lambda event: self.events.append(event.text))
         self.loop = TaskLoop(client, "work-1", self._execute, concurrency=3)
 
     async def _execute(self, job: Job) -> None:
@@ -82,7 +88,7 @@ class PausingWorker:
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> WallClock:
     found = WallClock()
-    monkeypatch.setattr(pool, "time", lambda: found.now)
+    monkeypatch.setattr(pool, "time", found.read)
     monkeypatch.setattr(pool, "TICK_S", 0.01)
     monkeypatch.setattr(pool, "RELEASE_DELAY_MIN_S", HOUR_S)
     monkeypatch.setattr(pool, "PUBLISH_S", 0.02)
@@ -145,6 +151,21 @@ async def test_a_long_limit_costs_the_tasks_nothing(api: AsyncClient, clock: Wal
     assert worker.events[-1] == "claude continues"
 
 
+async def test_another_agent_works_during_an_outage(api: AsyncClient) -> None:
+    """It takes over the interrupted task, which keeps its attempt."""
+
+    async def run(name: str, _: Job) -> Ending:
+        return Ending(1, failure=RunFailure(FailureKind.UNREACHABLE, "503")) if name == "claude" else Ending()
+
+    await create(api, "a")
+    worker = PausingWorker(api, run, "claude codex")
+    async with worker.running() as running:
+        await running
+
+    assert await read(api, "status", "attempts") == [("completed", 1)]
+    assert worker.events == ["claude is paused until its vendor answers again: 503; codex continues"]
+
+
 async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: WallClock) -> None:
     """The task stays with the worker, and the paused program gets no other one."""
 
@@ -190,6 +211,33 @@ async def test_a_long_probe_admits_the_others(api: AsyncClient, clock: WallClock
         await eventually(lambda: len(worker.runs) == 2)
         assert (await api.call("task.count"))["inProgress"] == 1
         clock.now += 61
+        await eventually(lambda: len(worker.runs) == 4)
+
+
+async def test_only_an_answer_ends_an_outage(api: AsyncClient, clock: WallClock) -> None:
+    """One trial runs alone for however long its client retries, and the others start when its model answers."""
+    answer = asyncio.Event()
+
+    async def run(*_: object) -> Ending:
+        if not worker.events:
+            return Ending(1, failure=RunFailure(FailureKind.UNREACHABLE))
+        await answer.wait()
+        worker.pool.record_answer(claude)
+        return await asyncio.Future()
+
+    await create(api, "a", "b", "c")
+    worker = PausingWorker(api, run)
+    (claude,) = worker.programs
+    claude.reports_activity = True
+    async with worker.running():
+        await eventually(lambda: is_paused(api))
+        clock.now += pool.OUTAGE_PAUSE_FIRST_S
+        await eventually(lambda: len(worker.runs) == 2)
+        clock.now += HOUR_S
+        reads = clock.reads
+        await eventually(lambda: clock.reads > reads + 100)  # the pool has noticed the hour
+        assert len(worker.runs) == 2
+        answer.set()
         await eventually(lambda: len(worker.runs) == 4)
 
 

@@ -1,0 +1,198 @@
+"""Only a task's own failure uses an attempt. A script prints the events of Claude Code."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+import psutil
+import pytest
+from tests.integration.command_line import run_command
+
+from claudebench.testing import eventually
+
+if TYPE_CHECKING:
+    from tests.integration.work.backlog import Backlog
+
+POOL = "claudebench.work.programs.pool"
+SILENCE_MAX_S = "claudebench.work.programs.activity.SILENCE_MAX_S"
+CLAUDE = """
+conversation=${RESUMED:-c$$}
+echo $conversation >> ~/$task.conversations
+printf %s "$PROMPT" > ~/$task.prompt
+echo '{"type": "system", "subtype": "init", "session_id": "'$conversation'"}'
+call() {
+    block='{"type": "tool_use", "id": "1", "name": "Bash", "input": {"command": "'$1'"}}'
+    echo '{"type": "assistant", "message": {"content": ['"$block"']}}'
+    eval "$1"
+    echo '{"type": "user", "message": {"content": [{"type": "tool_result", "tool_use_id": "1"}]}}'
+}
+refuse() { echo '{"type": "result", "is_error": true, "result": "HTTP '$1'", "api_error_status": '$1'}'; exit 1; }
+finish() { call "touch $task; report completed"; exit; }
+"""
+
+
+@pytest.fixture
+def claude(backlog: Backlog) -> Backlog:
+    """A backlog whose agent is the script, and whose pauses are short."""
+    backlog.variables["PYTEST_AS_CLAUDE"] = "1"
+    backlog.constants[f"{POOL}.OUTAGE_PAUSE_FIRST_S"] = 0.05
+    backlog.constants[f"{POOL}.OUTAGE_PAUSE_MAX_S"] = 0.3
+    backlog.constants[f"{POOL}.LOGIN_PAUSE_MAX_S"] = 0.3
+    agent = backlog.home / "agent.sh"
+    agent.write_text(agent.read_text().replace('\neval "${1', f'{CLAUDE}eval "${{1'))
+    return backlog
+
+
+async def read_end(backlog: Backlog, task_id: str = "t-1") -> tuple[str, int]:
+    task = await backlog.get(task_id)
+    return task["status"], task["attempts"]
+
+
+@pytest.mark.parametrize("status", [503, 401])
+async def test_an_outage_fails_no_task(status: int, claude: Backlog) -> None:
+    """The pause is reported once, `--until-empty` waits for it, and the conversation continues afterwards."""
+    await claude.add(f'[ "$RESUMED" ] || call "touch half"; [ -e ~/go ] && finish; refuse {status}', maxAttempts=1)
+
+    async with claude.working() as worker:
+        await claude.wait_for_file("runs")
+        await eventually(lambda: len(claude.runs) > 6)
+        claude.release()
+
+    assert (await worker.wait(), await read_end(claude)) == (0, ("completed", 1))
+    assert claude.files == ["half", "list", "t-1"]
+    assert claude.count_conversations("t-1") == 1
+    (paused,) = claude.texts("paused")
+    assert ("To log in, type: claude auth login" if status == 401 else "until its vendor answers") in paused
+
+
+async def test_the_user_sees_an_outage_and_ends_its_pause(claude: Backlog) -> None:
+    """`task why` and `status` name it, and `resume` tries again at once."""
+    claude.constants |= {f"{POOL}.OUTAGE_PAUSE_FIRST_S": 600, f"{POOL}.OUTAGE_PAUSE_MAX_S": 600}
+    await claude.add("[ -e ~/go ] && finish; refuse 503")
+    reason = "claude is paused until its vendor answers again: HTTP 503"
+
+    async def is_explained() -> bool:
+        return reason in (await claude.client.call("task.why", id="t-1"))["explanation"]
+
+    async with claude.working():
+        await eventually(is_explained)
+        status = await run_command(claude.shop, "status", *claude.address, environment=claude.variables)
+        assert reason in status.out + status.err
+        claude.release()
+        await claude.resume()
+
+    assert claude.runs == ["t-1", "t-1"]
+
+
+async def test_a_login_that_has_never_worked_ends_the_run(claude: Backlog) -> None:
+    """A CI job with a wrong key exits with 1 after one run, although the client would retry for minutes."""
+    retry = '{"type": "system", "subtype": "api_retry", "error": "authentication_failed", "error_status": 401'
+    claude.constants |= {f"{POOL}.OUTAGE_PAUSE_FIRST_S": 600, f"{POOL}.LOGIN_PAUSE_MAX_S": 600}
+    await claude.add(f"""echo '{retry}, "attempt": 2, "retry_delay_ms": 1000}}'; sleep 600""")
+
+    assert await claude.work() == 1
+
+    assert (await read_end(claude), claude.runs) == (("pending", 0), ["t-1"])
+    assert "claude auth login" in claude.texts("paused")[0]
+
+
+async def test_a_task_that_provokes_outages_goes_to_the_user(claude: Backlog) -> None:
+    """The other task lands, and the answer begins a new conversation."""
+    await claude.add('call "touch half"; [ -e ~/go ] && finish; refuse 500')
+    await claude.add("finish")
+
+    await claude.work("--agents", "1")
+
+    assert "the task may be the cause" in (await claude.get("t-1"))["question"]["text"]
+    assert (await read_end(claude), await read_end(claude, "t-2")) == (("pending", 0), ("completed", 1))
+    claude.release()
+    await claude.decide("task.answer", "t-1", text="Try again")
+    assert await claude.work() == 0
+    assert claude.count_conversations("t-1") == 2
+
+
+async def test_a_task_without_any_answer_does_not_block_the_others(claude: Backlog) -> None:
+    """Another task becomes the trial run, and `--until-empty` does not wait for ever for the last one."""
+    claude.constants[f"{POOL}.AWAITED_OUTAGE_MAX_S"] = 5
+    await claude.add("refuse 500")
+    await claude.add("finish")
+
+    assert await claude.work("--agents", "1") == 1
+
+    assert (await read_end(claude), await read_end(claude, "t-2")) == (("pending", 0), ("completed", 1))
+
+
+async def test_a_report_wins_over_a_later_failure(claude: Backlog) -> None:
+    """The agent's last request fails, and its change lands without another run."""
+    await claude.add('call "touch t-1; report completed"; refuse 503')
+
+    assert await claude.work() == 0
+
+    assert (claude.runs, claude.files) == (["t-1"], ["list", "t-1"])
+
+
+async def test_an_unusable_conversation_is_replaced_once(claude: Backlog) -> None:
+    """After the second one the attempt fails. A retry begins a third, which reads what the others have done."""
+    await claude.add('[ -e ~/go ] && finish; call "touch half"; refuse 400', maxAttempts=1)
+
+    assert await claude.work() == 1
+
+    assert (await read_end(claude), claude.count_conversations("t-1")) == (("failed", 1), 2)
+    assert "Work on this task has begun here" in claude.prompt("t-1")
+    claude.release()
+    await claude.decide("task.retry", "t-1")
+    assert await claude.work() == 0
+    assert (claude.count_conversations("t-1"), claude.files) == (3, ["half", "list", "t-1"])
+    assert "> Bash touch half" in claude.prompt("t-1")
+
+
+async def test_a_stalled_agent_is_resumed_once(claude: Backlog) -> None:
+    """After the second stall the user is asked, and no attempt is used."""
+    claude.constants[SILENCE_MAX_S] = 2
+    await claude.add('call "touch half"; sleep 600')
+
+    await claude.work()
+
+    assert "claude has stalled twice" in (await claude.get("t-1"))["question"]["text"]
+    assert (await read_end(claude), claude.runs, claude.count_conversations("t-1")) == (("pending", 0), ["t-1"] * 2, 1)
+    assert len(claude.texts("restarted")) == 1
+
+
+@pytest.mark.parametrize("ending", ["finishes", "is killed"])
+async def test_the_machine_stays_awake_until_the_worker_ends(ending: str, claude: Backlog) -> None:
+    """The inhibitor runs while a task does, and never outlives the worker."""
+    install_inhibitor(claude, "echo $$ > ~/pid; mv ~/pid ~/awake; shift; exec $1")
+    await claude.add("wait_until test -e ~/go; finish")
+
+    async with claude.working() as worker:
+        await claude.wait_for_file("awake")
+        inhibitor = psutil.Process(int((claude.home / "awake").read_text()))
+        if ending == "is killed":
+            worker.kill()
+        claude.release()
+
+    await eventually(lambda: has_ended(inhibitor))
+
+
+async def test_a_failing_inhibitor_does_no_harm(claude: Backlog) -> None:
+    """It prints nothing on the worker's screen, and the task lands."""
+    install_inhibitor(claude, "echo no permission; touch ~/go; exit 1")
+    await claude.add("wait_until test -e ~/go; finish")
+
+    assert await claude.work() == 0
+
+
+def install_inhibitor(backlog: Backlog, script: str) -> None:
+    program = backlog.home / "bin" / "caffeinate"
+    program.parent.mkdir()
+    program.write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    backlog.variables["PATH"] = f"{program.parent}:{os.environ['PATH']}"
+
+
+def has_ended(process: psutil.Process) -> bool:
+    try:
+        return process.status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
