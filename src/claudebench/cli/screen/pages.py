@@ -266,7 +266,7 @@ def read_status_lines(client: TerminalClient) -> StatusLines:
     alerts += map(describe_halt, client.agent.list_halts().halts)
     gaps = describe_unprotected(client, problems)
     alerts += gaps.alerts
-    alerts += map(_describe_pause, problems.pauses)
+    alerts += map(describe_pause, problems.pauses)
     alerts += map(_describe_task_question, asking_tasks)
     return StatusLines(alerts + describe_reviews(client, problems), gaps.notes)
 
@@ -325,7 +325,8 @@ def _describe_destruction(destruction: DestroyedWork) -> str:
     return f"{sentences[destruction.restorable]}; to dismiss it: claudebench open"
 
 
-def _describe_pause(pause: WorkerPause) -> str:
+def describe_pause(pause: WorkerPause) -> str:
+    """Return why a worker is paused, and the command that ends the pause."""
     return f"{pause.instance_id}: {pause.reason}; to try now: claudebench resume"
 
 

@@ -209,11 +209,12 @@ class NeededAttention(NamedTuple):
     halts: CommandReply[HaltList]
     questions: CommandReply[QuestionList]
     unprotected: list[str]
+    pauses: list[str]
     reviews: list[str]
     loss: str
 
     def to_json(self) -> dict[str, Any]:
-        optional = {"unprotected": self.unprotected, "reviews": self.reviews, "loss": self.loss}
+        optional = {"unprotected": self.unprotected, "pauses": self.pauses, "reviews": self.reviews, "loss": self.loss}
         return {**self.halts.json, **self.questions.json, **{name: value for name, value in optional.items() if value}}
 
 
@@ -280,7 +281,7 @@ def _describe_watching() -> str:
 def _read_attention(url: str) -> NeededAttention | None:
     """Return what needs the user, or None after an error."""
     from claudebench.cli.client import connect
-    from claudebench.cli.screen.pages import describe_reviews, describe_unprotected, read_problems
+    from claudebench.cli.screen.pages import describe_pause, describe_reviews, describe_unprotected, read_problems
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
@@ -291,7 +292,8 @@ def _read_attention(url: str) -> NeededAttention | None:
         unprotected = describe_unprotected(client, problems).alerts
     except ClaudeBenchError:
         return None
-    return NeededAttention(halts, questions, unprotected, reviews, problems.loss)
+    pauses = [describe_pause(pause) for pause in problems.pauses]
+    return NeededAttention(halts, questions, unprotected, pauses, reviews, problems.loss)
 
 
 def _print_attention(attention: NeededAttention) -> None:
@@ -308,7 +310,7 @@ def _print_attention(attention: NeededAttention) -> None:
         output.print_text(
             f"{len(questions)} {noun} for your answer (the oldest for {oldest}): claudebench approval watch"
         )
-    for line in (*attention.unprotected, *attention.reviews):
+    for line in (*attention.unprotected, *attention.pauses, *attention.reviews):
         output.print_text(line)
 
 
