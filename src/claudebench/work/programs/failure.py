@@ -39,11 +39,13 @@ class RunFailure(NamedTuple):
     Args:
         message: the client's error, for people.
         resets_at: the Unix time at which a usage limit ends, or 0 if that is unknown.
+        has_passed: the model has since answered another prompt, so the outage is over or only this task provokes it.
     """
 
     kind: FailureKind
     message: str = ""
     resets_at: float = 0
+    has_passed: bool = False
 
     def describe(self, mask: Callable[[str], str]) -> str:
         """Return the message as one short line. `mask` removes secrets, before a cut could split one."""

@@ -55,7 +55,7 @@ LOGIN_PAUSE_MAX_S = 60.0  # the user who has logged in again is waiting
 AWAITED_OUTAGE_MAX_S = 12 * 3600.0  # `--until-empty` does not wait for a longer outage
 OUTAGES_MAX = 5  # a task that has met this many separate outages may be their cause, so the user is asked
 INTERRUPTED_TASKS_MAX = 1_000  # tasks whose outages are counted
-SKIPPED_PROBES = 3  # the task of a failed probe is delayed by this many pauses
+SKIPPED_PROBES = 3  # the task of a failed probe can be delayed by this many pauses
 AWAITED_PAUSE_MAX_S = 10.0  # `--until-empty` does not wait for a longer pause without a known end
 # A reset time that lies further in the past or in the future counts as unknown.
 RESET_PAST_MAX_S = 600.0
@@ -227,6 +227,10 @@ class ProgramPool:
         names = {str(choice) for choice in choices} | {choice.agent for choice in choices}
         return tuple(name for name in sorted(names) if all(map(condition, self._find_states(name))))
 
+    def is_probing(self, program: Program) -> bool:
+        """Return whether a probe of a paused program is in progress."""
+        return bool(self._states[program].probe_began)
+
     def record_answer(self, program: Program) -> None:
         """Record that a program's model has answered for the first time in a run. A probe has then succeeded."""
         self._working_agents.add(program.agent)
@@ -243,7 +247,8 @@ class ProgramPool:
             self._pause_for_limit(state, failure.resets_at)
             return True
         if failure and failure.kind in OUTAGES:
-            self._pause_for_outage(state, failure.kind, failure.describe(job.mask))
+            if not failure.has_passed:
+                self._pause_for_outage(state, failure.kind, failure.describe(job.mask))
             return self._count_outage(program, job) < OUTAGES_MAX
         self._outages_by_task.pop(job.id, None)
         if failure and failure.kind is FailureKind.WRONG_MODEL:
@@ -360,8 +365,9 @@ class ProgramPool:
         pause_max_s = OUTAGE_PAUSE_MAX_S if is_unreachable else LOGIN_PAUSE_MAX_S
         pause_s = doubled_s(OUTAGE_PAUSE_FIRST_S, pause_max_s, state.pauses)
         state.until = time() + pause_s
-        # The task may provoke the failure, so the next probes get other tasks.
-        state.delay_s = SKIPPED_PROBES * pause_s if has_probe_failed else 0
+        # The task may be the cause. If a test prompt cannot show that, the next probes get other tasks.
+        needs_other_task = kind is FailureKind.CANNOT_START or not program.reports_activity
+        state.delay_s = SKIPPED_PROBES * pause_s if has_probe_failed and needs_other_task else 0
         # A login that has never worked is a mistake in the setup, such as a wrong key in CI. Waiting cannot help.
         can_recover = is_unreachable or program.agent in self._working_agents
         state.is_awaited = can_recover and time() < state.outage_began + AWAITED_OUTAGE_MAX_S

@@ -44,7 +44,7 @@ from claudebench.work.model import (
     read_metadata,
 )
 from claudebench.work.programs.activity import wait_for_silence
-from claudebench.work.programs.failure import FailureKind
+from claudebench.work.programs.failure import OUTAGES, FailureKind
 from claudebench.work.programs.output_lines import LineSplitter
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
@@ -71,6 +71,7 @@ RELEASED_FIRST_S = 10.0  # the delay of a released task, which doubles with each
 RELEASED_MAX_S = 3600.0
 GIVEN_BACK_MAX = 3  # at this many releases, a task that the agent gives back becomes a question for the user
 REPORT_RESULT = "End by calling finish_task. Put your result into its summary, also if the task is completed."
+TEST_PROMPT = "This is only a test of the connection. Use no tool, and reply with the word OK."
 PARTS_COMPLETED = "Its parts are completed."
 # Some agents would keep the task while they wait for the reset, or retry with the same login.
 _STOPPING_FAILURES = {FailureKind.USAGE_LIMIT, FailureKind.LOGIN_REFUSED}
@@ -238,6 +239,12 @@ class ProgramRunner:
         OpenCode 1 has no hook at the end of a turn, and other agents skip it while the server is away.
         """
         ending = await self.run_once(job, program, assignment, environment, kept_open)
+        if ending.failure and self._needs_test_prompt(program, ending):
+            # An outage looks the same as a task whose requests make the vendor fail, until another prompt is tried.
+            job.note(f"{program.name} tests its connection without the task")
+            test = assignment._replace(prompt=TEST_PROMPT, conversation="", on_conversation=None, needs_report=False)
+            tested = await self.run_once(job, program, test, environment, kept_open)
+            ending.failure = ending.failure._replace(has_passed=tested.activity.has_answered)
         report = ending.report
         can_resume = program.has_hooks and ending.conversation and report.guarded
         if report.outcome or report.was_asked or ending.code or ending.is_over_budget or not can_resume:
@@ -249,6 +256,11 @@ class ProgramRunner:
         reminded.report.refused_calls = [*(report.refused_calls or ()), *(reminded.report.refused_calls or ())]
         reminded.report.waited_for = reminded.report.waited_for or report.waited_for
         return reminded
+
+    def _needs_test_prompt(self, program: Program, ending: Ending) -> bool:
+        """Return whether a run was the probe of an outage, and has got no answer."""
+        has_failed_probe = self.pool.is_probing(program) and not ending.activity.has_answered
+        return has_failed_probe and program.reports_activity and ending.failure_kind in OUTAGES
 
     async def run_once(
         self,

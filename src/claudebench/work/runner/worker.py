@@ -167,18 +167,10 @@ class ProgramWorker:
     async def _execute(self, job: Job) -> TaskResult:
         try:
             return await self._run_attempt(job)
-        except Paused as pause:
-            if pause.delay_s and await self._is_last_task():  # the delay would let other tasks go first
-                pause.delay_s = 0
+        except Paused:
             if job.task.agent:  # until the server knows of the pause, it would hand this task out again
                 await self.programs.pool.publish()
             raise
-
-    async def _is_last_task(self) -> bool:
-        try:
-            return await self.loop.count_unfinished() == 1
-        except ClaudeBenchError:
-            return False
 
     async def _run_attempt(self, job: Job) -> TaskResult:
         return await self.reports.run(job, self.programs.run)
