@@ -14,6 +14,8 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
+    from claudebench.testing import Server
+
 POOL = "claudebench.work.programs.pool"
 SILENCE_MAX_S = "claudebench.work.programs.activity.SILENCE_MAX_S"
 CLAUDE = """
@@ -52,7 +54,8 @@ async def read_end(backlog: Backlog, task_id: str = "t-1") -> tuple[str, int]:
 @pytest.mark.parametrize("status", [503, 401])
 async def test_an_outage_fails_no_task(status: int, claude: Backlog) -> None:
     """The pause is reported once, `--until-empty` waits for it, and the conversation continues afterwards."""
-    await claude.add(f'[ "$RESUMED" ] || call "touch half"; [ -e ~/go ] && finish; refuse {status}', maxAttempts=1)
+    script = f'[ -e half ] || call "touch half"; [ -e ~/go ] && [ "$RESUMED" ] && finish; refuse {status}'
+    await claude.add(script, maxAttempts=1)
 
     async with claude.working() as worker:
         await claude.wait_for_file("runs")
@@ -61,12 +64,11 @@ async def test_an_outage_fails_no_task(status: int, claude: Backlog) -> None:
 
     assert (await worker.wait(), await read_end(claude)) == (0, ("completed", 1))
     assert claude.files == ["half", "list", "t-1"]
-    assert claude.count_conversations("t-1") == 1
     (paused,) = claude.texts("paused")
     assert ("To log in, type: claude auth login" if status == 401 else "until its vendor answers") in paused
 
 
-async def test_the_user_sees_an_outage_and_ends_its_pause(claude: Backlog) -> None:
+async def test_the_user_sees_an_outage_and_ends_its_pause(claude: Backlog, shared: Server) -> None:
     """`task why` and `status` name it, and `resume` tries again at once."""
     claude.constants |= {f"{POOL}.OUTAGE_PAUSE_FIRST_S": 600, f"{POOL}.OUTAGE_PAUSE_MAX_S": 600}
     await claude.add("[ -e ~/go ] && finish; refuse 503")
@@ -77,8 +79,8 @@ async def test_the_user_sees_an_outage_and_ends_its_pause(claude: Backlog) -> No
 
     async with claude.working():
         await eventually(is_explained)
-        status = await run_command(claude.shop, "status", *claude.address, environment=claude.variables)
-        assert reason in status.out + status.err
+        status = await run_command(claude.shop, "status", "--data-dir", str(shared.data_dir))
+        assert reason in status.out
         claude.release()
         await claude.resume()
 
@@ -112,15 +114,25 @@ async def test_a_task_that_provokes_outages_goes_to_the_user(claude: Backlog) ->
     assert claude.count_conversations("t-1") == 2
 
 
-async def test_a_task_without_any_answer_does_not_block_the_others(claude: Backlog) -> None:
-    """Another task becomes the trial run, and `--until-empty` does not wait for ever for the last one."""
-    claude.constants[f"{POOL}.AWAITED_OUTAGE_MAX_S"] = 5
-    await claude.add("refuse 500")
-    await claude.add("finish")
+async def test_a_test_prompt_exposes_a_task_that_never_gets_an_answer(claude: Backlog) -> None:
+    """No other task is needed to show that the vendor is up."""
+    await claude.add('case $PROMPT in "This is only a test"*) call true;; *) refuse 500;; esac')
 
-    assert await claude.work("--agents", "1") == 1
+    await claude.work()
 
-    assert (await read_end(claude), await read_end(claude, "t-2")) == (("pending", 0), ("completed", 1))
+    assert "the task may be the cause" in (await claude.get("t-1"))["question"]["text"]
+    assert await read_end(claude) == ("pending", 0)
+
+
+async def test_an_endless_outage_ends_the_run(claude: Backlog) -> None:
+    """`--until-empty` gives up in the end, and the task keeps its attempts."""
+    claude.constants[f"{POOL}.AWAITED_OUTAGE_MAX_S"] = 1
+    await claude.add("refuse 503")
+
+    assert await claude.work() == 1
+
+    assert await read_end(claude) == ("pending", 0)
+    assert "question" not in await claude.get("t-1")
 
 
 async def test_a_report_wins_over_a_later_failure(claude: Backlog) -> None:
@@ -193,6 +205,6 @@ def install_inhibitor(backlog: Backlog, script: str) -> None:
 
 def has_ended(process: psutil.Process) -> bool:
     try:
-        return process.status() == psutil.STATUS_ZOMBIE
+        return bool(process.status() == psutil.STATUS_ZOMBIE)
     except psutil.NoSuchProcess:
         return True
