@@ -41,6 +41,12 @@ def call(command: str) -> None:
     send("PostToolUse", **fields, tool_response="")
 
 
+def report(answer: str) -> None:
+    """Report an answer that ends with a question mark as a question, and any other as the commit message."""
+    outcome = ("question", answer) if answer.endswith("?") else ("completed", "--commit-message", answer)
+    subprocess.run(("claudebench", "task", "finish", *outcome), stdout=subprocess.DEVNULL, check=True)
+
+
 def main() -> None:
     """Do the next run of the task in the prompt."""
     prompt = sys.stdin.read() if "CLAUDEBENCH_TASK" in os.environ else " ".join(ARGUMENTS)
@@ -53,6 +59,8 @@ def main() -> None:
     send("UserPromptSubmit", prompt=text)
     for command in commands:
         call(command)
+    if "CLAUDEBENCH_TASK" in os.environ:
+        report(answer)
     send("Stop")
     send("SessionEnd")
     event = {"type": "item.completed", "item": {"type": "agent_message", "text": answer}}

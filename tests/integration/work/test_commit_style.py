@@ -16,12 +16,13 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 async def test_the_agent_writes_the_message(backlog: Backlog) -> None:
-    """The agent sees the maintainers' subjects. Its summary or its own commit is the message, also after a repair."""
+    """The agent sees the maintainers' subjects. Its report or its own commit has the message, also after a repair."""
     for subject in ("fix: round prices (#12)", "Squashed without a type", "docs: explain prices", "ci: test prices"):
         git(backlog.shop, "commit", "--allow-empty", "--signoff", "-m", subject)
     for _ in range(101):
         git(backlog.shop, "commit", "--allow-empty", "--author", "renovate[bot] <bot@example.com>", "-m", "Bump it")
-    await backlog.add("if again; then rm bad; echo Repaired.; else touch a bad; report completed 'feat: add a'; fi")
+    first = "touch a bad; report completed --commit-message 'feat: add a'"
+    await backlog.add(f"if again; then rm bad; echo Repaired.; else {first}; fi")
     await backlog.add("touch b; git add b; git commit -qm 'feat: add b'")
     await backlog.add("touch c; echo 1 file changed")
 

@@ -91,7 +91,7 @@ async def test_review_shows_the_commit_message_verbatim(morning: Morning) -> Non
     """That includes a subject which was taken from the task's text. The task's summary does not repeat it."""
     await morning.work("touch a; echo 'Added a file.'")
     message = git(morning.top, "log", "-1", "--format=%B", LANDED)
-    assert message.startswith("touch a; echo 'Added a file.'\n\nAdded a file.\n\nTask: t-1 (")
+    assert message.startswith("touch a; echo 'Added a file.'\n\nTask: t-1 (")
 
     for argument in ("t-1", "--diff"):
         assert indent(message, "    ", lambda _: True) in (await morning.review(argument)).out

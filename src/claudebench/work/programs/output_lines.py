@@ -12,8 +12,8 @@ from codecs import getincrementaldecoder
 LINE_CHARACTERS_MAX = 1_048_576
 STRING_CHARACTERS_MAX = 100_000
 OMITTED = "[ClaudeBench: too long to store]"
-_STRING_CONTENT = re.compile(r'(?:[^"\\]++|\\.)*+')
-_UNTIL_OPEN_STRING = re.compile(rf'(?:[^"]++|"{_STRING_CONTENT.pattern}")*+')
+_STRING_CONTENT = re.compile(r'(?>(?:[^"\\]++|\\.)*)')
+_UNTIL_OPEN_STRING = re.compile(rf'(?>(?:[^"]++|"{_STRING_CONTENT.pattern}")*)')
 
 
 class PlainLine:

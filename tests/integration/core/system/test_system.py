@@ -339,7 +339,8 @@ async def test_every_changing_command_is_tested(client: RawClient) -> None:
     }
     of_sessions |= {"approval.request", "approval.wait", "approval.close", "usage.report"}
 
-    assert declared - {method for method, _, _ in CHANGES} == {"task.renew", "agent.set_report"} | of_sessions
+    of_runs = {"agent.begin_run", "agent.set_report"}
+    assert declared - {method for method, _, _ in CHANGES} == {"task.renew"} | of_runs | of_sessions
 
 
 async def test_queries_and_empty_claims_have_no_position(client: RawClient) -> None:

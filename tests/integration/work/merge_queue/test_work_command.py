@@ -38,7 +38,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 async def test_a_dependent_task_begins_at_the_landed_work(backlog: Backlog) -> None:
     """It has the code and the summary of its dependency. The checkout of the user does not change."""
     before = git(backlog.shop, "rev-parse", "HEAD")
-    await backlog.add("echo 1 > api; git add api; git commit -qm api; echo 2 >> api; echo 'Added the API'")
+    await backlog.add("echo 1 > api; git add api; git commit -qm 'Added the API'; echo 2 >> api")
     await backlog.add("cp api client", dependsOn=["t-1"])
 
     assert await backlog.work("--agents", "2") == 0
