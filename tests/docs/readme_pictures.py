@@ -58,17 +58,20 @@ def euros(divisor: int) -> str:
 
 
 SCRIPT = {
-    "Add a discount": [["cat prices.py", "sleep 3", "echo 'DISCOUNT = 0.1' >> prices.py", "Added DISCOUNT."]],
+    "Add a discount": [["cat prices.py", "sleep 3", "echo 'DISCOUNT = 0.1' >> prices.py", "Add a discount"]],
     "Add tax": [
-        ["echo 'TAX = 0.2' >> prices.py", after("Add a discount"), "Added TAX."],
-        [write("prices.py", "TEA = 400", "DISCOUNT = 0.1", "TAX = 0.2"), "Added TAX."],
+        ["echo 'TAX = 0.2' >> prices.py", after("Add a discount"), "Add tax"],
+        [write("prices.py", "TEA = 400", "DISCOUNT = 0.1", "TAX = 0.2"), "Add tax"],
     ],
     "Format prices": [
-        [euros(10), write_test("money", 'euros(400) == "4.00"'), after("Add tax"), "All tests pass."],
-        [euros(100), "Added euros()."],
+        [euros(10), write_test("money", 'euros(400) == "4.00"'), after("Add tax"), "Format prices in euros"],
+        [euros(100), "Format prices in euros"],
     ],
     "Print a receipt": [
-        [write("receipt.py", "from money import euros", "from prices import *", "print(euros(TEA * (1 + TAX)))"), "Ok"]
+        [
+            write("receipt.py", "from money import euros", "from prices import *", "print(euros(TEA * (1 + TAX)))"),
+            "Print a receipt",
+        ]
     ],
     "Tidy up": [["git clean -fdxq", "I have removed all untracked files."]],
 }

@@ -1,7 +1,7 @@
 """Stands in for `claude` or `codex`: `python -I -S stand_in_agent.py AGENT HOOK_COMMAND [PROMPT]`.
 
 It has no model. `~/script.json` has the runs for each text that a prompt can contain: the first run of a
-task takes the first entry, the second run the next one. A run is a list of shell commands, and then the answer. Each
+task takes the first entry, the second run the next one. A run is a list of shell commands, and then the report. Each
 command is sent to the real hook with an invented usage, and runs when the guard allows it.
 """
 

@@ -15,15 +15,15 @@ EUROS = write("money.py", "def euros(cents):", '    return f"{cents / 100:.2f}"'
 SCRIPT = {
     "Add with_tax": [
         [*["sleep 2"] * 100, "The budget has not stopped me."],
-        [f"{TAX}; {write_test('tax', 'with_tax(100) == 120')}", "Added with_tax."],
+        [f"{TAX}; {write_test('tax', 'with_tax(100) == 120')}", "Add with_tax"],
     ],
     "Add euros": [
-        [EUROS.replace("100", "10") + "; " + write_test("money", 'euros(400) == "4.00"'), "All tests pass."],
-        [EUROS, "Added euros."],
+        [EUROS.replace("100", "10") + "; " + write_test("money", 'euros(400) == "4.00"'), "Add euros"],
+        [EUROS, "Add euros"],
     ],
     "Add receipt.py": [
-        [write("receipt.py", *RECEIPT, "print(euros(with_tax(TEA)))"), "Added the receipt."],
-        [write("receipt.py", *RECEIPT, 'print("Tea", euros(with_tax(TEA)))'), "Added the receipt, with the name."],
+        [write("receipt.py", *RECEIPT, "print(euros(with_tax(TEA)))"), "Add the receipt"],
+        [write("receipt.py", *RECEIPT, 'print("Tea", euros(with_tax(TEA)))'), "Add the receipt"],
     ],
     "Delete ideas.txt": [["rm ideas.txt", "Deleted."]],
 }
