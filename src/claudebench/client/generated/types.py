@@ -2294,9 +2294,9 @@ class TaskQuestion(ApiType, kw_only=True):
     cause: KnownValues["rejection", "remarks"] | None = None
     """Set if the instruction rejects a change; `remarks` if it has a pull request's comments"""
     kind: KnownValues["budget", "no change", "no report", "outsider", "partial", "question", "taken over"]
-    """`no change`: the text is the last message of an agent that changed nothing; `partial`: the text is what its agent
-    has left undone; `no report`: its agent has not reported a result; `budget`: used up; `taken over`: the user works
-    on the task; `outsider`: its issue needs approval
+    """`no change`: the text is why its agent has changed nothing; `partial`: the text is what its agent has left
+    undone; `no report`: its agent has not reported a result; `budget`: used up; `taken over`: the user works on the
+    task; `outsider`: its issue needs approval
     """
     is_private: bool | None = None
     """True if it must not be shown on a forge"""

@@ -210,7 +210,7 @@ class MergeQueueRunner:
             attempt.report(ProgressKind.COMPLETED, PARTS_COMPLETED)
         elif attempt.change.is_done:
             kind = ProgressKind.PUSHED if is_pull_series(attempt.change.series) else ProgressKind.LANDED
-            attempt.report(kind, _describe_landing(job, attempt.change.details or CodeChange()))
+            attempt.report(kind, _describe_landing(job, attempt.change))
         return attempt
 
     async def _work(self, attempt: CodingAttempt, base: WorkBase) -> None:
@@ -274,8 +274,9 @@ def _needs_work(job: Job, change: ChangeRecord) -> bool:
     return not change.is_done and not is_only_split
 
 
-def _describe_landing(job: Job, details: CodeChange) -> str:
-    parts = [job.text, f"+{details.added} -{details.deleted}"]
+def _describe_landing(job: Job, change: ChangeRecord) -> str:
+    details = change.details or CodeChange()
+    parts = [change.subject or job.text, f"+{details.added} -{details.deleted}"]
     if details.check.state != "passed":
         parts.append("unchecked")
     if details.check.batch:

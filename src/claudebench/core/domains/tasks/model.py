@@ -35,7 +35,7 @@ Message = Annotated[str, Meta(min_length=1, max_length=MESSAGE_MAX)]
 QuestionKind = Annotated[
     Literal["question", "no change", "partial", "no report", "budget", "taken over", "outsider"],
     Meta(
-        description="`no change`: the text is the last message of an agent that changed nothing; "
+        description="`no change`: the text is why its agent has changed nothing; "
         "`partial`: the text is what its agent has left undone; `no report`: its agent has not reported a result; "
         "`budget`: used up; `taken over`: the user works on the task; `outsider`: its issue needs approval"
     ),
