@@ -49,12 +49,12 @@ def limit_retries(user: User, retries: int) -> None:
 
 @asynccontextmanager
 async def start_worker(
-    user: User, apis: Mapping[str, ScriptedApi], constants: Mapping[str, float], *options: str
+    user: User, apis: Mapping[str, ScriptedApi], constants: Mapping[str, float], *options: str, **variables: str
 ) -> AsyncIterator[asyncio.subprocess.Process]:
     """Start `claudebench work --until-empty` with an API for each agent. `constants` are replaced in the worker."""
     environment = {"PYTEST_CONSTANTS": json.dumps(constants)}
     for agent in sorted(apis, key=lambda name: name == "codex"):  # each call rewrites the address in Codex's settings
-        environment |= user.preset_environment(agent, apis[agent])
+        environment |= user.preset_environment(agent, apis[agent], **variables)
     script = Path(__file__).parents[1] / "integration/work/scripted_work.py"
     agents = [f"--agent={agent}" for agent in apis]
     process = await asyncio.create_subprocess_exec(

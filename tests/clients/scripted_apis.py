@@ -95,6 +95,8 @@ class _RefusingHandler(_Handler):
     def do_POST(self) -> None:  # noqa: N802 - the name of the base class
         try:
             super().do_POST()
+        except ConnectionError:  # the agent was stopped during its request, or the test cuts the connection
+            self.close_connection = True
         except TooManyRequests as refusal:
             self.send_response(refusal.status)
             headers = {"content-type": "application/json", "content-length": len(refusal.body), **refusal.headers}

@@ -49,7 +49,6 @@ class FlakyVendor(ScriptedApi):
         self.reported: dict[str, int] = {}  # by task: the number of prompts that the conversation had at its report
         self._agent = agent
         self._has_ended = Event()
-        self._http.handle_error = lambda *_: None  # type: ignore[method-assign]  # for a reset connection
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
         """Return the step that follows from the conversation, so that any run can continue any task."""

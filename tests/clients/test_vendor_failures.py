@@ -17,15 +17,17 @@ from tests.clients.failing_vendors import (
     start_worker,
     too_long,
 )
+from tests.clients.oauth_server import NEW_ACCESS, NEW_REFRESH
 from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository
 
 from claudebench.base.machine.workspace import find_workspace
-from claudebench.testing import eventually
+from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
     from tests.clients.agents import User
     from tests.clients.scripted_apis import Call, Json, Step
@@ -48,17 +50,28 @@ LOGIN_COMMANDS = {
 
 
 class LimitedContextApi(ScriptedApi):
-    """Refuses each request that contains the output `HUGE`, also one for a summary."""
+    """After the output `HUGE`, refuses each request until a new conversation begins, so that no summary helps."""
 
     def __init__(self, agent: str, *steps: Step) -> None:
         super().__init__(steps)
         self._agent = agent
+        self._has_overflowed = False
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
         """Return the next step, unless the request is too long."""
-        if "HUGE" in json.dumps(request):
+        text = json.dumps(request)
+        self._has_overflowed |= "HUGE" in text
+        is_new_conversation = "My last steps were" in text and "HUGE" not in text
+        if self._has_overflowed and not is_new_conversation:
             raise too_long(self._agent)
         return super().next_step(request, prompts, results)
+
+
+@pytest_asyncio.fixture
+async def server(tmp_path: Path) -> AsyncIterator[Server]:
+    """A server on which a call waits for its approval."""
+    async with serve(tmp_path / "data", env={"CLAUDEBENCH_DIALOG_AFTER": "0"}) as running:
+        yield running
 
 
 @pytest_asyncio.fixture
@@ -66,7 +79,7 @@ async def client(user: User, server: Server) -> AsyncIterator[RawClient]:
     """A client of a workspace with one task, which has one attempt."""
     scratch_repository(user.repository)
     limit_retries(user, 2)
-    async with server.client(workspace=find_workspace(user.repository)) as connected:
+    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as connected:
         await connected.call("task.create", text="Fix the login", maxAttempts=1)
         yield connected
 
@@ -97,6 +110,31 @@ async def test_a_refusal_pauses_the_agent(agent: str, status: int, user: User, c
     assert f"{agent.removesuffix('-code')} continues" in output
     assert files == ["first.py", "second.py"]
     assert "42-written" in json.dumps(api.request)
+
+
+@pytest.mark.needs("bwrap")
+async def test_a_new_login_reaches_the_sandbox(user: User, client: RawClient) -> None:
+    """The login file disappears during a run, and the run continues when it is back."""
+    agent = "claude-code"
+    tokens = {"accessToken": NEW_ACCESS, "refreshToken": NEW_REFRESH, "expiresAt": 4e12, "scopes": ["user:inference"]}
+    login = json.dumps({"claudeAiOauth": tokens})
+    login_file = user.home / ".claude/.credentials.json"
+    login_file.write_text(login)
+
+    async def log_out() -> None:
+        login_file.unlink()
+
+    with ScriptedApi([shell(agent, "touch first.py"), log_out, VendorError(401)]) as api:
+        async with start_worker(user, {agent: api}, SHORT_PAUSES, "--sandbox", ANTHROPIC_API_KEY="") as worker:
+            session = Session(worker, api)
+            assert LOGIN_COMMANDS[agent] in await read_until(session, "is paused")
+            api.steps = finishing_steps(agent)
+            await read_until(session, "started")
+            await read_until(session, "released")  # a trial without the file
+            login_file.write_text(login)
+            _, files = await wait_for_landing(worker, client)
+
+    assert files == ["first.py", "second.py"]
 
 
 @pytest.mark.parametrize("agent", AGENTS)
@@ -149,3 +187,19 @@ async def test_a_silent_model_is_an_outage_and_a_long_call_is_none(agent: str, u
 
     assert f"{OUTAGE}: no answer for" in paused
     assert files == ["first.py", "second.py"]
+
+
+async def test_codex_may_wait_for_an_approval(user: User, client: RawClient) -> None:
+    """It prints nothing about that call, and still is not stopped."""
+
+    async def find_old_questions() -> list[Json]:
+        questions = (await client.call("approval.list"))["questions"]
+        return [question for question in questions if question["ageMs"] > (SILENCE_S + 5) * 1000]
+
+    with ScriptedApi([shell("codex", "npm publish"), *finishing_steps("codex")]) as api:
+        async with start_worker(user, {"codex": api}, {SILENCE_MAX_S: SILENCE_S}) as worker:
+            (question,) = await eventually(find_old_questions, timeout_s=120)
+            await client.call("approval.answer", id=question["id"], decision="deny")
+            output, _ = await wait_for_landing(worker, client)
+
+    assert "is paused" not in output
