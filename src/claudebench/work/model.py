@@ -129,12 +129,13 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         agent: the name of the program that ran last, with its model if one was chosen.
         has_preset: whether that program is an agent's preset, and not a command of the user.
         conversation: the id with which that program's conversation can be resumed.
-        summary: why the last run has left the work unfinished, or the end of what a command of the user has printed.
+        summary: what the last run has reported about unfinished work, or the end of a command's output.
         note: what the agent has written for the reviewer.
         refused_calls: the agent's tool calls that were denied.
         message: the commit message that the agent has written; '' if it has written none.
         landed_message: the message of the landed commit, when an attempt last read it.
         is_reworded: `message` is meant to replace the one that has landed, even if no file changes.
+        is_unfinished: an agent has worked on the files, and has not reported that it is done.
         reply: the agent's answer to the reviewers of its pull request, until it is handed to the server.
         request: the task's text and description at the time when the agent finished.
         rejections: the number of the user's rejections that the agent knew of at that time.
@@ -163,6 +164,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     message: str = ""
     landed_message: str = ""
     is_reworded: bool = False
+    is_unfinished: bool = False
     reply: str = ""
     request: str = ""
     rejections: int = 0
@@ -218,10 +220,16 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         self.dropped_revision = dropped_revision
         self.feedback = {}
 
+    def forget_description(self) -> None:
+        """Forget what was written about work that the user has dropped."""
+        self.message = ""
+        self.restore_remarks(ReviewRemarks())
+
     def hand_to_agent(self, folder: str) -> None:
         """End any takeover, because an agent is about to run in `folder`."""
         self.takeover_start = ""
         self.is_open_to_user = False
+        self.is_unfinished = True
         self.folder = folder
 
     def begin_run(self, agent: str, conversation: str, *, has_preset: bool) -> None:
@@ -231,8 +239,8 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         self.conversation = conversation
 
     def add_note(self, note: str) -> None:
-        """Record a new note for the reviewer, who has not seen the earlier one if this run was a repair."""
-        if self.phase is RoundPhase.REPAIR and self.note not in note:
+        """Add a text for the reviewer below the earlier ones. A text that repeats them replaces them."""
+        if self.note not in note:
             note = self.note if note in self.note else join_paragraphs(self.note, note)
         self.note = fit(note, SUMMARY_BYTES_MAX)
 
@@ -248,6 +256,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
 
     def finish_work(self, request: str, rejections: int) -> None:
         """Record which request and how many rejections the finished work takes into account."""
+        self.is_unfinished = False
         self.request = request
         self.rejections = rejections
 

@@ -34,4 +34,4 @@ async def test_a_run_reports_its_files_and_rounds(backlog: Backlog) -> None:
     assert "bad is there" in texts["check"]
     assert texts["log"] == "fixed\n"
     (notice,) = (await backlog.client.call("event.list", types=["change.run_ended"]))["events"]
-    assert notice["payload"]["summary"] == {"waiting": 1, "asking": 0, "failed": 0, "pullRequests": 0, "unopened": 0}
+    assert {name: count for name, count in notice["payload"]["summary"].items() if count} == {"waiting": 1}

@@ -225,7 +225,8 @@ async def test_allowing_findings_does_not_decide_about_a_dropped_dependency(back
 async def test_a_report_cannot_carry_a_secret(backlog: Backlog) -> None:
     """A revision that changes no file cannot bring a secret into the landed message or the note."""
     (backlog.home / "token").write_text(make_token())
-    reword = 'report completed --commit-message "Add a draft for $(cat ~/token)" --note "It is $(cat ~/token)"'
+    secret_message = 'report completed --commit-message "Use $(cat ~/token)"'
+    reword = f'{secret_message} || report completed --commit-message "Add a draft for us" --note "$(cat ~/token)"'
     await backlog.add(f"if rejected; then {reword}; else touch draft; fi")
     await backlog.work()
     await backlog.reject("t-1")
@@ -234,3 +235,18 @@ async def test_a_report_cannot_carry_a_secret(backlog: Backlog) -> None:
 
     assert git(backlog.shop, "log", "-1", "--format=%s", LANDED).startswith("Add a draft for")
     assert make_token() not in git(backlog.shop, "log", LANDED) + str(await backlog.change("t-1"))
+
+
+async def test_allowing_a_finding_does_not_land_partial_work(backlog: Backlog) -> None:
+    """The agent has worked on since the change was stopped, so it must still report that it is done."""
+    (backlog.home / "token").write_text(make_token())
+    await backlog.add("if [ -e ~/go ]; then touch half; report partial Half is left; else cp ~/token key; fi")
+    await backlog.work()
+    backlog.release()
+    await backlog.decide("task.answer", "t-1", text="Rewrite it")
+    await backlog.work()
+
+    await backlog.review("allow", "t-1")
+    await backlog.work()
+
+    assert ((await backlog.get("t-1"))["question"]["kind"], backlog.landed) == ("partial", [])

@@ -49,7 +49,7 @@ async def test_a_repair_adds_to_the_note(backlog: Backlog) -> None:
 
 async def test_partial_work_waits_and_can_be_continued(backlog: Backlog) -> None:
     """It uses no attempt and does not land. Once it is completed, review no longer shows what was left."""
-    partial = f"touch half; report partial 'The migration is left' --commit-message '{MESSAGE}'"
+    partial = f"touch half; report partial 'The migration is left' --note Untested --commit-message '{MESSAGE}'"
     await backlog.add(f"if [ -e half ]; then touch rest; report completed; else {partial}; fi")
     await backlog.work()
     waiting = await backlog.get("t-1")
@@ -82,3 +82,17 @@ async def test_a_program_that_fails_after_a_report_has_failed(backlog: Backlog) 
     await backlog.work()
 
     assert ((await backlog.get("t-1"))["status"], backlog.landed) == ("failed", [])
+
+
+async def test_a_dropped_change_leaves_no_message_or_note(backlog: Backlog) -> None:
+    """They describe work that the new attempt does not have."""
+    await backlog.add(f"if [ -e ~/go ]; then touch other; else touch units; {REPORT} --note Risky; fi")
+    await backlog.work()
+    await backlog.review("drop", "t-1", "--yes")
+    backlog.release()
+    await backlog.decide("task.retry", "t-1")
+
+    await backlog.work()
+
+    assert read_message(backlog) == "Change the shop"
+    assert "note" not in (await backlog.change("t-1"))["details"]

@@ -1,13 +1,14 @@
 -- runs: what happens while a worker runs a program for a task. The worker reads it when the program has ended.
 -- uses  task persons agent_sessions
--- KEYS  task work session unwatched
+-- KEYS  task work session unwatched subagents inst
 --
 -- A task keeps the record of its latest run, with these fields:
 --   epoch           the attempt to which the run belongs
 --   needs_report    the program is an agent, so only its report can complete the task
 --   ends_at_report  the agent is to stop as soon as it has reported
 --   session         the session of the agent, once one of its hooks has arrived
---   report          the report as JSON, and `outcome`, its outcome
+--   outcome         the reported outcome; nil if there is no report, or if it was withdrawn
+--   texts           the other fields of the report, each as JSON
 --   has_returned    the tool call that has made the report has ended
 --   asked           the states in which the agent was asked for its report: `idle`, `waiting` (for background jobs),
 --                   and `lingering` (it has reported, but its background jobs keep its program from exiting)
@@ -51,7 +52,7 @@ local function has_outlived_attempt(i)
   return t.status ~= 'in_progress' and not (t.status == 'pending' and is_taken_over(t))
 end
 
-local function new_run(t) return {epoch = t.epoch, asked = {}, questions = {}, refused = {}} end
+local function new_run(t) return {epoch = t.epoch, texts = {}, asked = {}, questions = {}, refused = {}} end
 
 -- Returns the record of the latest run in a task's current attempt.
 local function load_run(t)
@@ -69,13 +70,19 @@ local function set_question(t, call_hash, id)
   store_run(t, run)
 end
 
--- Discards an agent's report, because it no longer describes the work. The agent is asked for a new one.
+-- Discards the outcome that an agent has reported, because it may no longer hold. The agent is asked for a new one.
 local function withdraw_report(t)
   local run = load_run(t)
-  if not run.needs_report or not run.report then return end
-  run.report = nil
+  if not run.needs_report or not run.outcome then return end
   run.outcome = nil
   store_run(t, run)
+end
+
+local function has_running_subagent(i)
+  for _, subagent in ipairs(redis.call('HVALS', k_subagents(i))) do
+    if redis.call('EXISTS', k_inst(subagent)) == 1 then return true end
+  end
+  return false
 end
 
 -- Records that a tool call of session i has ended. Returns whether it has made the report, and ends the run.
@@ -83,11 +90,11 @@ end
 local function end_call(i)
   local t = task_of_run(i)
   local run = t and load_run(t)
-  if not run or not run.report then return false end
+  if not run or not run.outcome then return false end
   if not run.has_returned and not is_helper(i, t.n) then
     run.has_returned = true
     store_run(t, run)
-    return run.ends_at_report or false
+    return run.ends_at_report and not has_running_subagent(i) -- it would keep the agent from stopping
   end
   if run.outcome == 'completed' or run.outcome == 'split' then withdraw_report(t) end
   return false

@@ -20,6 +20,7 @@ class FailureKind(Enum):
     LOGIN_REFUSED = auto()
     USAGE_LIMIT = auto()
     WRONG_MODEL = auto()
+    ALL_REFUSED = auto()  # even a test prompt fails, for example because the account has reached a spending limit
     CANNOT_START = auto()  # the client has exited before it began a conversation
 
     # The run is repeated once.
@@ -29,7 +30,9 @@ class FailureKind(Enum):
     TASK = auto()  # any other failure, which uses an attempt
 
 
-OUTAGES = frozenset({FailureKind.UNREACHABLE, FailureKind.LOGIN_REFUSED, FailureKind.CANNOT_START})
+OUTAGES = frozenset(
+    {FailureKind.UNREACHABLE, FailureKind.LOGIN_REFUSED, FailureKind.ALL_REFUSED, FailureKind.CANNOT_START}
+)
 """The failures whose end only another run can show."""
 
 

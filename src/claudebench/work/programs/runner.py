@@ -58,6 +58,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
+    from claudebench.client.generated.types import RunReport
     from claudebench.work.programs.budgets import WorkerBudgets
     from claudebench.work.programs.failure import RunFailure
     from claudebench.work.programs.pool import ProgramPool
@@ -240,11 +241,14 @@ class ProgramRunner:
         """
         ending = await self.run_once(job, program, assignment, environment, kept_open)
         if ending.failure and self._needs_test_prompt(program, ending):
-            # An outage looks the same as a task whose requests make the vendor fail, until another prompt is tried.
+            # A vendor that fails for every task looks the same as one that fails for this task, until another is tried.
             job.note(f"{program.name} tests its connection without the task")
             test = assignment._replace(prompt=TEST_PROMPT, conversation="", on_conversation=None, needs_report=False)
             tested = await self.run_once(job, program, test, environment, kept_open)
-            ending.failure = ending.failure._replace(has_passed=tested.activity.has_answered)
+            if tested.activity.has_answered:
+                ending.failure = ending.failure._replace(has_passed=True)
+            elif ending.failure.kind is FailureKind.TASK:
+                ending.failure = ending.failure._replace(kind=FailureKind.ALL_REFUSED)
         report = ending.report
         can_resume = program.has_hooks and ending.conversation and report.guarded
         if report.outcome or report.was_asked or ending.code or ending.is_over_budget or not can_resume:
@@ -253,14 +257,15 @@ class ProgramRunner:
         reminded = await self.run_once(job, program, reminder, environment, kept_open)
         reminded.activity.has_answered |= ending.activity.has_answered
         reminded.answer = reminded.answer or ending.answer
-        reminded.report.refused_calls = [*(report.refused_calls or ()), *(reminded.report.refused_calls or ())]
-        reminded.report.waited_for = reminded.report.waited_for or report.waited_for
+        _carry_over(report, reminded.report)
         return reminded
 
     def _needs_test_prompt(self, program: Program, ending: Ending) -> bool:
-        """Return whether a run was the probe of an outage, and has got no answer."""
-        has_failed_probe = self.pool.is_probing(program) and not ending.activity.has_answered
-        return has_failed_probe and program.reports_activity and ending.failure_kind in OUTAGES
+        """Return whether a run has got no answer, and either has no known cause or was the probe of an outage."""
+        if ending.activity.has_answered or ending.report.outcome or not program.reports_activity:
+            return False
+        is_failed_probe = self.pool.is_probing(program) and ending.failure_kind in OUTAGES
+        return is_failed_probe or ending.failure_kind is FailureKind.TASK
 
     async def run_once(
         self,
@@ -292,6 +297,7 @@ class ProgramRunner:
         stop = EarlyStop(self.timeout_s)
         output = ProgramOutput(job, self.emit, partial(self._read_line, program, assignment, ending, stop))
         watchers: list[asyncio.Task[None]] = []
+        is_timed_out = False
         try:
             async with _surroundings(program, assignment, command[0], environment) as (inherited, mount_options):
                 env = await self._replace_token(job, program, assignment, {**inherited, **self.variables, **variables})
@@ -308,8 +314,7 @@ class ProgramRunner:
                         mount_options=mount_options,
                     )
         except TimeoutError:  # a budget also stops the program by expiring the limit
-            if not stop.is_requested and not ending.is_over_budget:
-                raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
+            is_timed_out = not stop.is_requested and not ending.is_over_budget
         except OSError as error:
             if error.errno == errno.E2BIG:
                 raise FailTask("the text is too long for an argument; let the program read it from stdin") from None
@@ -325,6 +330,11 @@ class ProgramRunner:
         ending.seconds = monotonic() - began_s
         program.finish(ending, assignment)
         await self._read_report(job, program, ending)
+        was_cut_off = is_timed_out or ending.code or ending.is_over_budget
+        if was_cut_off and ending.activity.open_calls and ending.report.outcome in {"completed", "split"}:
+            ending.report.outcome = None  # a call behind the report may have left a file half written
+        if is_timed_out and not (program.choice and ending.report.outcome):
+            raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True)
         return ending
 
     def _read_line(
@@ -478,6 +488,15 @@ async def _surroundings(
         access += program_access
         async with sandbox.mounted(access.mounts) as mount_options:
             yield access.variables, mount_options
+
+
+def _carry_over(earlier: RunReport, later: RunReport) -> None:
+    """Add the facts of a run, and the texts of its withdrawn report, to the report of the run that has resumed it."""
+    later.commit_message = later.commit_message or earlier.commit_message
+    later.note = later.note or earlier.note
+    later.reply = later.reply or earlier.reply
+    later.waited_for = later.waited_for or earlier.waited_for
+    later.refused_calls = [*(earlier.refused_calls or ()), *(later.refused_calls or ())]
 
 
 def _require_exit_code(job: Job, program: Program, ending: Ending) -> None:

@@ -113,19 +113,21 @@ async def _record_report(
     if report.commit_message and attempt.change.awaits_revision:
         state.is_reworded = True
 
-    if report.outcome == "completed":
-        state.summary = ""
-        note = join_paragraphs(report.summary, report.note)
-    else:
-        log = "" if printed_message else keep_last_words(output, SHORT_BYTES_MAX)
-        state.summary = attempt.job.mask(report.summary or log)
-        note = report.note or ""
+    remarks = [report.summary, report.note]
     if report.reply and is_pull_series(attempt.change.series) and attempt.change.awaits_revision:
         state.reply = report.reply
     else:  # there is no pull request to post it on, so the reviewer reads it here
-        note = join_paragraphs(report.reply, note)
-    if note:
-        state.add_note(attempt.job.mask(note))
+        remarks.append(report.reply)
+    text = attempt.job.mask(join_paragraphs(*remarks))
+    if report.outcome in {"completed", "split"}:
+        state.summary = ""
+        has_user_read_note = state.phase is RoundPhase.WRITE and state.rejections != attempt.change.rejections
+        if text and has_user_read_note:
+            state.note = ""
+        state.add_note(text)
+    else:  # this describes an unfinished state, so the next report replaces it
+        log = "" if printed_message else keep_last_words(output, SHORT_BYTES_MAX)
+        state.summary = fit(text, SUMMARY_BYTES_MAX) or log
     worktree.save_state()
 
 

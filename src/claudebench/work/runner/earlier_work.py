@@ -24,6 +24,8 @@ async def inherit_earlier_work(repository: Repository, worktree: Worktree, chang
     if last_state and not state.agent and not state.takeover_start:
         state.inherit(last_state)
     if change.landed_revision <= change.dropped_revision:
+        if state.dropped_revision < change.dropped_revision:
+            state.forget_description()
         return
     # Git has the message as the user may have edited it in review, also in another clone.
     for commit in await read_commits(repository.git, change.commits[-1:]):

@@ -36,7 +36,8 @@ need not commit; never push, merge, rebase or switch branches. Follow the projec
 changelog).
 {check}
 If you are blocked or the user must decide, do not guess: report a question."""
-REPORT = "End by calling finish_task, with a commit message in plain text. Nobody reads your chat messages."
+REPORT = "End by calling finish_task, with a commit message in plain text. Only that report counts."
+REPORT_AGAIN = "End by calling finish_task. The change keeps its commit message unless you give a new one."
 IN_PULL_REQUEST = """\
 A pull request is opened for you, with your commit message as its title and description, so say why the change is \
 needed. If the project has a pull request template, do what it asks of a change, but do not copy it."""
@@ -135,7 +136,9 @@ def write_prompt(
         sections += [frame_instruction(text, code) for text in instructions]
         sections.append(FOLLOW)
     has_remarks = change.awaits_revision and any(comment.cause == "remarks" for comment in unread)
-    sections.append(f"{REPORT} {REPLY}" if has_remarks else REPORT)
+    has_final_message = worktree.state.message and not worktree.state.summary
+    report = REPORT_AGAIN if has_final_message else REPORT
+    sections.append(f"{report} {REPLY}" if has_remarks else report)
     if not is_resumed:
         sections.append(_describe_style(style))
     return "\n\n".join(filter(None, sections))
@@ -190,8 +193,7 @@ def _describe_decision(change: ChangeRecord) -> str:
     if change.awaits_revision:
         return (
             "The user has reviewed the change for this task, and wants it revised as their latest comments say. "
-            f"It is already in this directory, together with newer work, so edit it in place. To see it: {show}\n"
-            "It keeps its commit message unless you report a new one."
+            f"It is already in this directory, together with newer work, so edit it in place. To see it: {show}"
         )
     return ""
 

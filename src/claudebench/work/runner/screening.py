@@ -77,9 +77,10 @@ async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: R
 
 
 def is_allowed(state: RoundState, change: ChangeRecord) -> bool:
-    """Return whether the work came back only for findings that the user has allowed since."""
+    """Return whether finished work came back only for findings that the user has allowed since."""
     allowed = {finding.fingerprint for finding in change.allowed}
-    return state.feedback.get("kind") == "stopped" and allowed.issuperset(state.findings)
+    is_stopped = state.feedback.get("kind") == "stopped" and not state.is_unfinished
+    return is_stopped and allowed.issuperset(state.findings)
 
 
 def describe_findings(findings: Sequence[ScreeningFinding], instructions: str = INSTRUCTIONS) -> Feedback:

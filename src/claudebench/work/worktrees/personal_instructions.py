@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING
 from claudebench.base.machine.files import read_small
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
     from claudebench.work.worktrees.checkout import Checkout
     from claudebench.work.worktrees.directory import WorktreeDirectory
 
@@ -58,6 +60,19 @@ def remove_instructions(files: WorktreeDirectory) -> list[str]:
         copy.unlink()
     files.save(lent_files={})
     return edited
+
+
+def remove_moved_copies(files: WorktreeDirectory, new_files: Iterable[str], lent: Mapping[str, str]) -> set[str]:
+    """Delete the new files that are copies from `lent` in another folder, and return their paths."""
+    copies = {(Path(name).name, digest) for name, digest in lent.items()}
+    names = {name for name, _ in copies}
+    moved = set()
+    for path in new_files:
+        file = files.path / path
+        if file.name in names and not file.is_symlink() and (file.name, _digest(read_small(file) or b"")) in copies:
+            file.unlink()
+            moved.add(path)
+    return moved
 
 
 async def _list_untracked(checkout: Checkout) -> list[str]:

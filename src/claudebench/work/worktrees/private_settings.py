@@ -2,7 +2,7 @@
 
 All worktrees share both, and `npm ci` often installs hooks that name the worktree in which it ran. While they run,
 the worktree's `commondir` (see gitrepository-layout) is a directory with a copy of the settings, no hooks, and links
-to everything else. They also share one stash, which an agent's directory lacks.
+to everything else. They also share one stash, which that directory lacks: a check can run an agent's script.
 """
 
 from __future__ import annotations
@@ -41,8 +41,7 @@ def private_settings(git_dir: Path, common_dir: Path, *, is_for_agent: bool) -> 
     shared = {entry.name for entry in common_dir.iterdir() if entry.suffix != ".lock"} - PRIVATE
     for name in shared | CREATED_ON_DEMAND:
         (private / name).symlink_to(common_dir / name)
-    if is_for_agent:
-        _hide_stash(private / "refs", common_dir / "refs")
+    _hide_stash(private / "refs", common_dir / "refs")
     # `git clone .` refuses to copy a linked `objects`. If it finds this file, it fetches instead. Nothing reads it.
     (git_dir / "shallow").touch()
     _set_common_dir(git_dir, _create_detour(private) if is_for_agent else PRIVATE_SETTINGS)

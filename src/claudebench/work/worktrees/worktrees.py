@@ -25,7 +25,7 @@ from claudebench.client.records.change import CheckResult, change_id_of
 from claudebench.client.worker.job import FailTask
 from claudebench.work.git.command import ChangedEntry, GitError, parse_raw_diff
 from claudebench.work.git.merging.three_way import cherry_pick, merge
-from claudebench.work.model import LANDED, RoundState, Snapshot, WorktreeLocation
+from claudebench.work.model import LANDED, RoundState, Snapshot, WorktreeLocation, list_names
 from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
 from claudebench.work.programs.sandbox.caches import SandboxCaches
 from claudebench.work.worktrees.base import choose_base, find_upstreams
@@ -44,10 +44,10 @@ from claudebench.work.worktrees.directory import (
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.work.worktrees.leftovers import find_leftovers, trim
-from claudebench.work.worktrees.personal_instructions import remove_instructions
+from claudebench.work.worktrees.personal_instructions import remove_instructions, remove_moved_copies
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Collection, Sequence
+    from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 
     from claudebench.base.machine.project import Project
     from claudebench.client.generated.types import Task
@@ -61,7 +61,7 @@ SAVE_MESSAGE = "Save the work"
 UPDATE_MESSAGE = f"Put the work on top of {LANDED}"
 SANDBOX_SWITCHED_OFF = b"[ClaudeBench: this task began in the sandbox. Its files now run with all your rights]\n"
 WAITS_FOR_ERASER = b"[ClaudeBench: waiting until earlier worktrees are deleted, so that the disk does not fill up]\n"
-EDIT_DISCARDED = "[ClaudeBench: the edits of {} are discarded, because it is a copy of your untracked file]\n"
+EDIT_DISCARDED = "[ClaudeBench: the edits of {} are discarded, because it is a copy of your untracked file]"
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
 
@@ -380,8 +380,10 @@ class Worktree:
         """
         files = self.files
         await self._repair_directory()
-        for name in remove_instructions(files):
-            self._on_output(os.fsencode(EDIT_DISCARDED.format(name)))
+        lent = files.record.lent_files
+        if edited := remove_instructions(files):
+            self.state.add_note(EDIT_DISCARDED.format(list_names(edited)))
+            self.save_state()
         names = ("HEAD", "HEAD^{tree}", f"refs/heads/{self.branch}", "MERGE_HEAD")
         head, head_tree, branch_tip, merge_head = await self._git.resolve_all(*names)
         head = head or branch_tip or self.base
@@ -400,7 +402,7 @@ class Worktree:
             base = await choose_base(files.checkout.git, base, upstreams, staged, self._change_id)
             if base not in upstreams:
                 parents.append(base)  # so that the next search finds it
-        has_change = await self._unstage_foreign_files(base)
+        has_change = await self._unstage_foreign_files(base, lent)
         tree = await self._git.run("write-tree")
         commit = head
         if tree != head_tree or len(parents) > 1:
@@ -478,10 +480,11 @@ class Worktree:
         paths = [file.path for file in candidates if file.path not in foreign and file.path not in behind_links]
         await self._update_index("--stdin", list(dict.fromkeys(paths)))
 
-    async def _unstage_foreign_files(self, base: str) -> bool:
+    async def _unstage_foreign_files(self, base: str, lent: Mapping[str, str]) -> bool:
         """Reset the index entries that must not land to `base`, even if the agent has committed them.
 
-        Also record which submodules the agent has changed. Return whether the index still differs from `base`.
+        `lent` has the digests of the user's instructions. Also record which submodules the agent has changed. Return
+        whether the index still differs from `base`.
         """
         changes = await self._staged_changes(base)
         repositories = [path for path, change in changes.items() if change.mode == SUBMODULE]
@@ -490,7 +493,9 @@ class Worktree:
         ]
         foreign = self._foreign_files([path for path, change in changes.items() if change.status != "D"])
         foreign.update(repositories)
-        output = self._check_output_among([path for path, change in changes.items() if change.status == "A"])
+        new_files = [path for path, change in changes.items() if change.status == "A"]
+        foreign |= remove_moved_copies(self.files, new_files, lent)
+        output = self._check_output_among(new_files)
         self.left_out |= output
         foreign |= output
         old_entries = [f"{changes[path].old_mode} {changes[path].old_object}\t{path}" for path in foreign]

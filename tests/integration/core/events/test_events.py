@@ -137,12 +137,14 @@ async def test_a_list_reports_trimmed_events(server: Server, client: RawClient) 
         await client.call("task.create", text="a")
 
         async def is_trimmed() -> bool:
-            return bool(await connection.command("XLEN", EV) == 1)
+            return not await connection.command("XRANGE", EV, "-", "30-0")
 
         await eventually(is_trimmed)
     for after in ("", "7-0", "29-0"):
         page = await client.call("event.list", after=after)
-        assert ([event["type"] for event in page["events"]], page["trimmed"]) == (["task.created"], "30-0")
+        # The SQL record appends `record.gap` if the events were trimmed before it has read them.
+        types = [event["type"] for event in page["events"] if event["type"] != "record.gap"]
+        assert (types, page["trimmed"]) == (["task.created"], "30-0")
     assert "trimmed" not in await client.call("event.list", after="30-0")
 
 

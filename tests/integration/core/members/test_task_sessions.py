@@ -109,7 +109,7 @@ async def test_an_unattended_agent_reads_little(team: Team, confined: HookedAgen
         tools = (await agent.mcp("tools/list"))["tools"]
         shown = json.dumps([[tool["name"], tool["description"], tool["inputSchema"]] for tool in tools])
 
-        assert len(shown + prompt + await agent.hook("SessionStart")) <= 2_300
+        assert len(shown + prompt + await agent.hook("SessionStart")) <= 2_400
         assert ("handOver" in shown) == (agent is unconfined)
         assert "instructions" not in await agent.mcp("initialize")
         assert "cannot run" in await agent.tool("list_tasks")

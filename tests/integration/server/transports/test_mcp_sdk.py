@@ -34,4 +34,4 @@ async def test_the_official_client_uses_the_tools(shared: Server, tmp_path: Path
     assert (listed.is_error, refused.is_error) == (False, True)
     assert listed.structured_content
     assert isinstance(refused.content[0], TextContent)
-    assert "must be one of completed, failed, given_back" in refused.content[0].text
+    assert "must be one of completed, " in refused.content[0].text

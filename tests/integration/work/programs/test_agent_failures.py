@@ -124,6 +124,25 @@ async def test_a_test_prompt_exposes_a_task_that_never_gets_an_answer(claude: Ba
     assert await read_end(claude) == ("pending", 0)
 
 
+async def test_an_account_that_refuses_everything_fails_no_task(claude: Backlog) -> None:
+    """A spending limit has only the status 400, but a test prompt shows that no task is the cause."""
+    await claude.add("refuse 400", maxAttempts=1)
+
+    assert await claude.work() == 1
+
+    assert await read_end(claude) == ("pending", 0)
+    assert "even a test prompt fails: HTTP 400" in claude.texts("paused")[0]
+
+
+async def test_a_report_does_not_count_if_a_later_call_is_cut_off(claude: Backlog) -> None:
+    """An agent that is killed during a call behind its report may have left a file half written."""
+    await claude.add('call "report completed"; call "touch half; kill -9 $$"', maxAttempts=1)
+
+    await claude.work()
+
+    assert ((await read_end(claude))[0], claude.landed) == ("failed", [])
+
+
 async def test_an_endless_outage_ends_the_run(claude: Backlog) -> None:
     """`--until-empty` gives up in the end, and the task keeps its attempts."""
     claude.constants[f"{POOL}.AWAITED_OUTAGE_MAX_S"] = 1

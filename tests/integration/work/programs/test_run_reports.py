@@ -97,13 +97,16 @@ async def test_a_report_belongs_to_one_run(asking: RawClient) -> None:
 
 
 async def test_an_unfinished_task_needs_a_reason(asking: RawClient) -> None:
-    """Each text has its own field. Only finished work can be reported without a summary."""
+    """No text is altered in silence, and only finished work can be reported without a summary."""
     session = await begin_run(asking)
     texts = {"commitMessage": "Fix the login\n\n" + "It hung. " * 200 + "No more.", "note": "Untested", "reply": "Yes"}
 
     for outcome in ("partial", "no_change", "question", "failed", "given_back"):
         with pytest.raises(InvalidParams, match="needs a `summary`"):
             await session.use("finish_task", outcome=outcome, summary=" ")
+    for message, problem in (("Set password=DB_PASSWORD_FILE", "seems to have a secret"), ("税" * 3_000, "shorten")):
+        with pytest.raises(InvalidParams, match=problem):
+            await session.use("finish_task", outcome="completed", commitMessage=message)
     await session.use("finish_task", outcome="completed", **texts)
 
     assert texts.items() <= (await report(asking)).items()
@@ -161,9 +164,9 @@ async def test_a_later_call_withdraws_the_claim_that_the_work_is_done(
 
 
 async def test_a_late_instruction_withdraws_the_report(asking: RawClient, shared: Server) -> None:
-    """The agent gets the instruction instead of being stopped, and must report again."""
+    """The agent gets the instruction instead of being stopped, and must report again. Its texts are not lost."""
     session = await begin_run(asking)
-    await session.use("finish_task", outcome="completed")
+    await session.use("finish_task", outcome="completed", commitMessage="Fix it", note="It drops a table")
     asking.token = shared.operator_token
     await asking.call("task.comment", id="t-1", text="Use tabs")
 
@@ -172,6 +175,21 @@ async def test_a_late_instruction_withdraws_the_report(asking: RawClient, shared
     assert "Use tabs" in str(reply)
     assert "continue" not in reply
     assert "outcome" not in await report(asking)
+    await session.use("finish_task", outcome="completed")
+    assert {"commitMessage": "Fix it", "note": "It drops a table"}.items() <= (await report(asking)).items()
+
+
+async def test_an_agent_with_a_running_subagent_is_not_stopped(asking: RawClient) -> None:
+    """Its program would wait for the subagent without a word. At the end of its turn, it can be asked to stop it."""
+    session = await begin_run(asking)
+    await session.instance("helper")
+    await session.use("finish_task", outcome="completed")
+    assert await end_call(session) == {}
+
+    await session.hook("SubagentStop", "helper")
+    await session.use("finish_task", outcome="completed")
+
+    assert (await end_call(session))["continue"] is False
 
 
 async def test_a_subagent_cannot_report(asking: RawClient) -> None:

@@ -258,16 +258,26 @@ async def test_personal_instructions_are_lent_and_never_land(shop: Path) -> None
     """The agent reads them. Even if it edits and commits them, they do not land, and do not keep the worktree."""
     personal = [".claude/rules/web/a.md", "CLAUDE.local.md", "web/AGENTS.override.md"]
     write_files(shop, dict.fromkeys([*personal, "notes.md", "node_modules/x/AGENTS.md"], "mine\n"))
-    output = bytearray()
-    async with (await open_worktrees(shop)).check_out(TASK, git(shop, "rev-parse", "HEAD"), output.extend) as worktree:
+    async with check_out(await open_worktrees(shop)) as worktree:
         await lend_instructions(worktree.files)
         assert git(worktree.path, "ls-files", "--others").split() == personal
         act(worktree, "echo 2 | tee a CLAUDE.local.md; git add -f .; git commit -qm all")
 
         assert await worktree.list_changed() == ["a"]
         assert await changes(worktree) == ["M a"]
-        assert b"the edits of CLAUDE.local.md are discarded" in output
+        assert "the edits of CLAUDE.local.md are discarded" in worktree.state.note
         assert await worktree.remove() == []
+
+
+async def test_personal_instructions_do_not_land_from_a_moved_folder(shop: Path) -> None:
+    """A copy that has moved with its folder is still the user's text."""
+    write_files(shop, {"web/CLAUDE.local.md": "mine\n"})
+    async with check_out(await open_worktrees(shop)) as worktree:
+        await lend_instructions(worktree.files)
+        act(worktree, "git mv web app; cp -r app copy")
+
+        assert await changes(worktree) == ["A app/b", "A copy/b", "D web/b"]
+        assert not list(worktree.path.rglob("CLAUDE.local.md"))
 
 
 async def test_personal_instructions_lead_to_no_other_file(shop: Path) -> None:
@@ -290,7 +300,8 @@ async def test_personal_instructions_lead_to_no_other_file(shop: Path) -> None:
 
 
 @pytest.mark.parametrize("is_packed", [False, True])
-async def test_an_agents_scripts_cannot_reach_the_stash(shop: Path, *, is_packed: bool) -> None:
+@pytest.mark.parametrize("is_for_agent", [True, False], ids=["agent", "check"])
+async def test_no_script_can_reach_the_stash(shop: Path, *, is_packed: bool, is_for_agent: bool) -> None:
     """Each stash command leaves the user's entries and the agent's files alone, and other commands of git work."""
     for text in ("older", "newer"):
         write_files(shop, {"a": text})
@@ -299,7 +310,7 @@ async def test_an_agents_scripts_cannot_reach_the_stash(shop: Path, *, is_packed
         git(shop, "pack-refs", "--all")
     entries = git(shop, "stash", "list", "--format=%H")
     async with check_out(await open_worktrees(shop)) as worktree:
-        with worktree.files.protect_settings(is_for_agent=True):
+        with worktree.files.protect_settings(is_for_agent=is_for_agent):
             act(worktree, "touch new; for verb in -u pop 'apply 1' drop clear; do git stash $verb || true; done")
             act(worktree, "git add new; git commit -qm new; git log --all; git clone -q . ../copy")
 

@@ -17,7 +17,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.agents.domains.sessions.tool_model import AgentRequest, FinishedTask, FinishTaskRequest, Outcome
 from claudebench.agents.protocol.instructions import ASK_FOR_REPORT, OR_WAIT
-from claudebench.base.secrets.redaction import mask_json
+from claudebench.base.secrets.redaction import mask_json, masked
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.domains.tasks.model import Epoch, Id, NewTask, check_parts, task_number
 from claudebench.core.patterns.label import Consistency
@@ -50,6 +50,7 @@ REQUESTS = {
     "waiting": f"{ASK_FOR_REPORT} {OR_WAIT}",
     "lingering": "Your background jobs keep this run from ending. Stop them, and then call finish_task again.",
 }
+TEXT_BYTES_MAX = 7_000  # as JSON; the worker keeps a little more
 SELF_EXPLANATORY: tuple[Outcome, ...] = ("completed", "split")
 
 
@@ -126,7 +127,7 @@ class RunReports:
             "" if epoch is None else epoch,
             1 if is_named else "",
             request.outcome,
-            _encode_report(request),
+            *_encode_texts(request),
         )
         n = await self.connection.run(SET, context.workspace, context.given_ms, *arguments)
         return FinishedTask(f"t-{n}", request.outcome, _hint(request.outcome), is_reported=True) if n else None
@@ -150,25 +151,23 @@ class RunReports:
         return report
 
 
-def _encode_report(request: FinishTaskRequest) -> bytes:
-    """Return the fields of `RunReport` that a request states, as JSON with secrets masked.
+def _encode_texts(request: FinishTaskRequest) -> list[bytes]:
+    """Return a report's summary, commit message, note, reply and parts, each as JSON with secrets masked, or empty.
 
     Raises:
-        InvalidParams: the user would not learn why the task has ended, or the parts of a split are invalid.
+        InvalidParams: the user would not learn why the task has ended, a text would be altered, or the parts of a split
+            are invalid.
     """
-    if request.outcome not in SELF_EXPLANATORY and not (request.summary or "").strip():
+    texts = [(text or "").strip() for text in (request.summary, request.commit_message, request.note, request.reply)]
+    summary, commit_message, *_ = texts
+    if request.outcome not in SELF_EXPLANATORY and not summary:
         raise InvalidParams(f"the outcome {request.outcome} needs a `summary` for the user")
-    texts = {
-        "summary": request.summary,
-        "commitMessage": request.commit_message,
-        "note": request.note,
-        "reply": request.reply,
-    }
-    report: dict[str, object] = {name: text.strip() for name, text in texts.items() if text}
-    report["outcome"] = request.outcome
-    if request.outcome == "split":
-        report["parts"] = msgspec.to_builtins(check_parts(request.parts))
-    return msgspec.json.encode(mask_json(report))
+    if any(len(msgspec.json.encode(text)) > TEXT_BYTES_MAX for text in texts):
+        raise InvalidParams(f"a text has more than {TEXT_BYTES_MAX} bytes; shorten it")
+    if (hidden := masked(commit_message)) != commit_message:  # it would be committed with `***`
+        raise InvalidParams(f"the commit message seems to have a secret; reword it where this has ***: {hidden}")
+    parts = msgspec.to_builtins(check_parts(request.parts)) if request.outcome == "split" else None
+    return [msgspec.json.encode(mask_json(value)) if value else b"" for value in (*texts, parts)]
 
 
 def _hint(outcome: Outcome) -> str:

@@ -26,9 +26,9 @@ WORKER_TOOLS = {
     "session.finish_task": WorkerTool(
         "Report how your task ends. Always call it, alone and last.",
         {
-            "outcome": "completed only if all of it is done. question if the user must decide",
+            "outcome": "completed only if all is done, else partial. question if the user must decide",
             "summary": "Unless completed: the question, the reason, or what is left",
-            "commitMessage": "For the whole change: subject, empty line, short body. Omit to keep your earlier one",
+            "commitMessage": "For the whole change: subject, empty line, short body",
             "note": "What the reviewer should know: risks, what you could not test",
             "reply": "To comments on your pull request",
             "parts": 'For split. after: earlier parts, as "#1"',

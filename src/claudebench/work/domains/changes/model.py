@@ -205,7 +205,7 @@ class ChangeRewordRequest(ChangeRequest):
     message: Annotated[CommitMessageText, Meta(description="The commit message, without the `Task` trailer")]
 
     def __post_init__(self) -> None:
-        if not self.message.strip():
+        if not any(map(str.isalnum, self.message)):  # Git would drop a line such as `---`
             raise ValueError("The commit message is empty; write at least a subject")
         if fit(self.message, SUMMARY_BYTES_MAX) != self.message:
             raise ValueError(f"The commit message has more than {SUMMARY_BYTES_MAX} bytes; shorten it")

@@ -9,8 +9,8 @@ local run = t and not is_helper(instance, t.n) and load_run(t)
 if not run or not run.needs_report then return '' end
 local state
 if has_background_jobs ~= '' then
-  state = run.report and 'lingering' or 'waiting'
-elseif not run.report then
+  state = run.outcome and 'lingering' or 'waiting'
+elseif not run.outcome then
   state = 'idle'
 end
 if not state or run.asked[state] then return '' end

@@ -13,4 +13,9 @@ for _, id in pairs(run.questions) do
   local call, state, is_received = unpack(redis.call('HMGET', k_question(id), 'call', 'state', 'isReceived'))
   if call and state ~= 'denied' and not is_received then unapproved = call end
 end
-return {run.session or '', run.report or '', unapproved, run.asked.idle and 1 or 0, run.refused}
+local fields = {run.outcome and '"outcome":"' .. run.outcome .. '"' or nil}
+for name, text in pairs(run.texts) do
+  if text ~= '' then fields[#fields + 1] = '"' .. name .. '":' .. text end
+end
+local report = '{' .. table.concat(fields, ',') .. '}'
+return {run.session or '', report, unapproved, run.asked.idle and 1 or 0, run.refused}

@@ -2,9 +2,10 @@
 --
 -- flags  allow-oom
 -- uses  runs new_task refuse
--- ARGV  given_ms member session n epoch is_named outcome report
+-- ARGV  given_ms member session n epoch is_named outcome summary commit_message note reply parts
 -- `session` is the caller's, or ''. If `is_named` is 1, the task is `n`, and `epoch` can be ''. Otherwise it is the
--- task for which a worker has started the session, and `n` is '' or the same. `report` is JSON.
+-- task for which a worker has started the session, and `n` is '' or the same. The last five are JSON or ''.
+-- A commit message, a note or a reply that is '' keeps its value from an earlier report of the run.
 -- Returns the number of the task, 0 if no worker has started the session.
 if is_named == '' then
   local task_n, task_epoch = started_for(session)
@@ -22,7 +23,11 @@ end
 local refusal = outcome == 'split' and refuse_split(t)
 if refusal then return refusal end
 local run = load_run(t)
-run.report = report
+run.texts.summary = summary
+run.texts.parts = parts
+for name, text in pairs({commitMessage = commit_message, note = note, reply = reply}) do
+  if text ~= '' then run.texts[name] = text end
+end
 run.outcome = outcome
 run.has_returned = nil
 store_run(t, run)
