@@ -78,5 +78,5 @@ async def test_the_hooks_of_other_agents_continue_the_trace_of_a_task(agent: str
         await user.work(agent, shell(agent, DANGEROUS))
 
         task = await client.call("task.get", id="t-1")
-        (decided,) = (await client.call("event.list", types=["hook.decided"]))["events"]
+        decided, _report = (await client.call("event.list", types=["hook.decided"]))["events"]
     assert decided["traceparent"].split("-")[1] == task["traceparent"].split("-")[1]

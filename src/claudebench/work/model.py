@@ -37,6 +37,9 @@ FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
 It is a marker in stored data, so do not reword it.
 """
 
+LEFT_TO_DO = "Left to do: "
+"""Introduces the summary of partial work, also in its note once the user has submitted it."""
+
 # Limits in bytes of JSON for what the server stores about a change.
 DIFF_BYTES_MAX = 900_000  # with the other details, this fits into one request of 1 MiB
 CHECK_BYTES_MAX = 8_000

@@ -121,6 +121,13 @@ def masked(text: str, language: CodeLanguage | None = None) -> str:
     return _replace(text, _find_secrets(text, language), MASK)
 
 
+def mask_tokens(prose: str) -> str:
+    """Mask only the secrets that their own form reveals. `masked` would also hide words, as in `a Bearer token`."""
+    patterns = (KNOWN_TOKEN, _USERINFO, _WEBHOOK, _PRIVATE_KEY)
+    spans = [match.span(match.lastindex or 0) for pattern in patterns for match in pattern.finditer(prose)]
+    return _replace(prose, [*spans, *_find_own_tokens(prose)], MASK)
+
+
 def mask_text(text: str, before: str = "") -> str:
     """Mask a text that continues `before`, so that a secret split across the two is found. Return only `text`.
 
@@ -135,9 +142,7 @@ def mask_text(text: str, before: str = "") -> str:
 @lru_cache(maxsize=4)  # a hook first checks a text for candidates, then masks the same text
 def find_candidates(text: str, *, may_be_random: bool = True) -> list[TextSpan]:
     """Return all spans that look like secrets, including those whose mask would hide a command."""
-    spans = find_argument_secrets(text)
-    own_tokens = (*OWN_TOKENS, *os.environ.get("CLAUDEBENCH_TOKEN", "").split())
-    spans += [match.span() for token in own_tokens if token in text for match in re.finditer(re.escape(token), text)]
+    spans = find_argument_secrets(text) + _find_own_tokens(text)
     if may_be_random and regex.search(_MIXED, text):
         spans += [match.span() for match in _RANDOM.finditer(text) if _is_random(match[0])]
     if regex.search(_ANY_HINT, text):
@@ -148,6 +153,11 @@ def find_candidates(text: str, *, may_be_random: bool = True) -> list[TextSpan]:
             spans += [match.span(1) for outer in whole.finditer(text) for match in part.finditer(text, *outer.span())]
     # A reason quotes a command that is masked already. What follows its masks must stay visible.
     return [(start, end) for start, end in spans if start < end and not text.startswith(MASK, start)]
+
+
+def _find_own_tokens(text: str) -> list[TextSpan]:
+    own_tokens = (*OWN_TOKENS, *os.environ.get("CLAUDEBENCH_TOKEN", "").split())
+    return [match.span() for token in own_tokens if token in text for match in re.finditer(re.escape(token), text)]
 
 
 def _find_secrets(text: str, language: CodeLanguage | None) -> list[TextSpan]:

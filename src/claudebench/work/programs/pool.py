@@ -64,7 +64,7 @@ RELEASE_DELAY_MIN_S = 30.0  # the least delay of a task that is released because
 DAY_S = 86_400
 TRY_LATER = 75  # the exit code with which a program releases its task
 _OUTAGE_REASONS = {
-    FailureKind.UNREACHABLE: "{name} is paused until its vendor answers again: {error}",
+    FailureKind.UNREACHABLE: "{name} is paused until its vendor answers again: {error} · Tasks keep their attempts",
     FailureKind.LOGIN_REFUSED: "{name} is paused, because its login is refused: {error} · To log in, type: {login}",
     FailureKind.ALL_REFUSED: "{name} is paused, because even a test prompt fails: {error}",
     FailureKind.CANNOT_START: "{name} is paused, because it does not start: {error} · If it needs a login: {login}",

@@ -30,7 +30,7 @@ from claudebench.work.commit_message import NEXT_MESSAGE, default_message, read_
 from claudebench.work.forge.issues.records import find_issues
 from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import LANDED, TaskResult, read_metadata, read_result
+from claudebench.work.model import LANDED, LEFT_TO_DO, TaskResult, read_metadata, read_result
 from claudebench.work.review.diff.parser import parse_diff
 from claudebench.work.review.status import (
     UNFINISHED,
@@ -255,7 +255,7 @@ def read_item(task: Task | None, record: ChangeRecord | None = None, clone: Clon
     if record:
         _add_record(item, record, clone)
     if task and task.question and item.change:  # the note can begin with the question, which `detail` has
-        note = item.change.note.removeprefix(task.question.text).strip()
+        note = item.change.note.removeprefix(item.detail).strip()
         item.change = msgspec.structs.replace(item.change, note=note)
     item.subject = (record.subject if record else "") or default_message(item.text)
     return item
@@ -330,7 +330,7 @@ def _add_task(item: ReviewItem, task: Task, delivery: TaskDelivery) -> None:
 def _describe_task(task: Task, status: ChangeStatus | None) -> str:
     """Return a task's question, error or obstacle."""
     if task.question and status is ChangeStatus.PARTIAL:
-        return f"Left to do: {task.question.text}"
+        return LEFT_TO_DO + task.question.text
     if task.question:
         return task.question.text
     if status is ChangeStatus.FAILED:

@@ -23,6 +23,7 @@ from claudebench.work.git.command import OWN_IDENTITY
 from claudebench.work.git.commit_log import read_log
 from claudebench.work.model import (
     LANDED,
+    LEFT_TO_DO,
     SHORT_BYTES_MAX,
     SUMMARY_BYTES_MAX,
     RoundPhase,
@@ -127,7 +128,8 @@ async def _record_report(
         state.add_note(text)
     else:  # this describes an unfinished state, so the next report replaces it
         log = "" if printed_message else keep_last_words(output, SHORT_BYTES_MAX)
-        state.summary = fit(text, SUMMARY_BYTES_MAX) or log
+        label = LEFT_TO_DO if report.outcome == "partial" else ""
+        state.summary = fit(label + text, SUMMARY_BYTES_MAX) or log
     worktree.save_state()
 
 

@@ -163,7 +163,9 @@ async def test_another_agent_works_during_an_outage(api: AsyncClient) -> None:
         await running
 
     assert await read(api, "status", "attempts") == [("completed", 1)]
-    assert worker.events == ["claude is paused until its vendor answers again: 503; codex continues"]
+    assert worker.events == [
+        "claude is paused until its vendor answers again: 503 · Tasks keep their attempts; codex continues"
+    ]
 
 
 async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: WallClock) -> None:

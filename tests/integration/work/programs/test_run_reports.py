@@ -99,12 +99,16 @@ async def test_a_report_belongs_to_one_run(asking: RawClient) -> None:
 async def test_an_unfinished_task_needs_a_reason(asking: RawClient) -> None:
     """No text is altered in silence, and only finished work can be reported without a summary."""
     session = await begin_run(asking)
-    texts = {"commitMessage": "Fix the login\n\n" + "It hung. " * 200 + "No more.", "note": "Untested", "reply": "Yes"}
+    texts = {
+        "commitMessage": "Accept Bearer tokens\n\n" + "It hung. " * 200 + "No more.",
+        "note": "Token: untested",
+        "reply": "Yes",
+    }
 
     for outcome in ("partial", "no_change", "question", "failed", "given_back"):
         with pytest.raises(InvalidParams, match="needs a `summary`"):
             await session.use("finish_task", outcome=outcome, summary=" ")
-    for message, problem in (("Set password=DB_PASSWORD_FILE", "seems to have a secret"), ("税" * 3_000, "shorten")):
+    for message, problem in ((f"Use ghp_{'a1' * 18}", "seems to have a secret"), ("税" * 3_000, "shorten")):
         with pytest.raises(InvalidParams, match=problem):
             await session.use("finish_task", outcome="completed", commitMessage=message)
     await session.use("finish_task", outcome="completed", **texts)

@@ -17,7 +17,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.agents.domains.sessions.tool_model import AgentRequest, FinishedTask, FinishTaskRequest, Outcome
 from claudebench.agents.protocol.instructions import ASK_FOR_REPORT, OR_WAIT
-from claudebench.base.secrets.redaction import mask_json, masked
+from claudebench.base.secrets.redaction import mask_json, mask_tokens, masked
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.domains.tasks.model import Epoch, Id, NewTask, check_parts, task_number
 from claudebench.core.patterns.label import Consistency
@@ -159,15 +159,16 @@ def _encode_texts(request: FinishTaskRequest) -> list[bytes]:
             are invalid.
     """
     texts = [(text or "").strip() for text in (request.summary, request.commit_message, request.note, request.reply)]
-    summary, commit_message, *_ = texts
+    summary, commit_message, note, reply = texts
     if request.outcome not in SELF_EXPLANATORY and not summary:
         raise InvalidParams(f"the outcome {request.outcome} needs a `summary` for the user")
     if any(len(msgspec.json.encode(text)) > TEXT_BYTES_MAX for text in texts):
         raise InvalidParams(f"a text has more than {TEXT_BYTES_MAX} bytes; shorten it")
-    if (hidden := masked(commit_message)) != commit_message:  # it would be committed with `***`
+    if (hidden := mask_tokens(commit_message)) != commit_message:  # it would be committed with `***`
         raise InvalidParams(f"the commit message seems to have a secret; reword it where this has ***: {hidden}")
     parts = msgspec.to_builtins(check_parts(request.parts)) if request.outcome == "split" else None
-    return [msgspec.json.encode(mask_json(value)) if value else b"" for value in (*texts, parts)]
+    values = (masked(summary), commit_message, mask_tokens(note), mask_tokens(reply), mask_json(parts))
+    return [msgspec.json.encode(value) if value else b"" for value in values]
 
 
 def _hint(outcome: Outcome) -> str:

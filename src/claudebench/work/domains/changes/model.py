@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
-from claudebench.base.secrets.redaction import masked
+from claudebench.base.secrets.redaction import mask_tokens
 from claudebench.client.records.change import (
     FINDINGS_MAX,
     LINE_COMMENTS_MAX,
@@ -209,7 +209,7 @@ class ChangeRewordRequest(ChangeRequest):
             raise ValueError("The commit message is empty; write at least a subject")
         if fit(self.message, SUMMARY_BYTES_MAX) != self.message:
             raise ValueError(f"The commit message has more than {SUMMARY_BYTES_MAX} bytes; shorten it")
-        if masked(self.message) != self.message:  # a masked message would be committed with `***`
+        if mask_tokens(self.message) != self.message:  # a masked message would be committed with `***`
             raise ValueError("The commit message seems to have a secret; leave that out")
 
 
