@@ -63,7 +63,8 @@ async def test_a_trace_leads_from_a_task_to_the_webhook_of_a_denied_call(
     steps = ["task.create", "POST /hooks/claude-code", "hook.pre_tool", "webhook.wh-1", host]
     assert [span.name for span in collector.path(host) if span.name in steps] == steps
     assert re.search(".*".join(map(re.escape, steps)), tree, re.DOTALL)
-    (call,), (decision,) = collector.find("claude_code.tool"), collector.find("hook.pre_tool")
+    call = collector.find("claude_code.tool")[0]  # the second is its report
+    decision = collector.find("hook.pre_tool")[0]
     assert call.service == "claude-code"
     assert call.trace_id == decision.trace_id
     assert call.attributes["gen_ai.tool.call.id"] == decision.attributes["gen_ai.tool.call.id"]
