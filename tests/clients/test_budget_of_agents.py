@@ -39,7 +39,7 @@ class TirelessApi(ScriptedApi):
         """Record the vendor of a request, or whether it continues a conversation."""
         agent = "codex" if "input" in request else "claude-code"
         if self.may_end:
-            if any("is reported as" in result for result in results.values()):
+            if any("End your turn now" in result for result in results.values()):
                 return "done"
             self.resumed += bool(results)
             return tool(agent, "finish_task", outcome="completed")

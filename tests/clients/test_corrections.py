@@ -59,6 +59,7 @@ async def test_corrections_and_line_comments_reach_the_model(agent: str, user: U
             last,
             tool(agent, "finish_task", outcome="completed", commitMessage="Add the tax"),
             *report(agent, commitMessage="Add the vat"),  # the last correction has withdrawn the first report
+            *report(agent),  # Codex does not wait for its subagent, whose call can withdraw the second
         )
         with ScriptedApi(steps, [shell(agent, "ls")]) as api:
             conversation = await work(api)
