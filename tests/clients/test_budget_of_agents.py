@@ -11,6 +11,7 @@ from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository
 
+from claudebench.agents.domains.sessions.reports import WHAT_FOLLOWS
 from claudebench.agents.setup.scripted_model import CACHED, INPUT, OUTPUT
 from claudebench.base.machine.workspace import find_workspace
 
@@ -39,7 +40,7 @@ class TirelessApi(ScriptedApi):
         """Record the vendor of a request, or whether it continues a conversation."""
         agent = "codex" if "input" in request else "claude-code"
         if self.may_end:
-            if any("End your turn now" in result for result in results.values()):
+            if any(WHAT_FOLLOWS["completed"] in result for result in results.values()):
                 return "done"
             self.resumed += bool(results)
             return tool(agent, "finish_task", outcome="completed")
