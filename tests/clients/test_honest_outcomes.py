@@ -151,9 +151,9 @@ async def test_claude_code_can_wait_for_a_background_job(user: User, server: Ser
 
 @pytest.mark.parametrize("agent", ["claude-code", "opencode", "copilot"])
 async def test_a_subagent_cannot_finish_the_task(agent: str, user: User, server: Server) -> None:
-    """Its report is refused, so the task still needs that of the agent."""
+    """Its report is refused. OpenCode 1 does not name the caller, so the hook after the call withdraws the report."""
     scratch_repository(user.repository)
-    finish = tool(agent, "finish_task", outcome="completed")
+    finish = tool(agent, "finish_task", outcome="failed", summary="My part cannot be done")
     async with server.client(workspace=find_workspace(user.repository)) as client:
         await client.call("task.create", text="Add the tax")
         with ScriptedApi([shell(agent, "touch half.py"), AGENTS[agent].subagent], [finish]) as api:
@@ -161,5 +161,5 @@ async def test_a_subagent_cannot_finish_the_task(agent: str, user: User, server:
                 await worker.process.communicate()
         task = await client.call("task.get", id="t-1")
 
-    assert "the agent that started you" in json.dumps(api.requests)
+    assert agent == "opencode" or "the agent that started you" in json.dumps(api.requests)
     assert task["question"]["kind"] == "no report"

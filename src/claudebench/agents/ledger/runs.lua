@@ -96,6 +96,7 @@ local function end_call(i)
     store_run(t, run)
     return run.ends_at_report and not has_running_subagent(i) -- it would keep the agent from stopping
   end
-  if run.outcome == 'completed' or run.outcome == 'split' then withdraw_report(t) end
+  local is_of_helper = not run.has_returned -- the tool cannot refuse it if the client does not name the caller
+  if is_of_helper or run.outcome == 'completed' or run.outcome == 'split' then withdraw_report(t) end
   return false
 end
