@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 SILENCE_MAX_S = 600.0
 SILENCE_CHECKS = 20  # within that time
+JOB_CHECK_S = 1.0
 STEPS_MAX = 12
 
 
@@ -60,6 +61,21 @@ class AgentActivity:
     def waits_for_tool(self) -> bool:
         """Whether a tool call or a background job explains the agent's silence."""
         return not self.has_open_request and bool(self.open_calls or self.has_background_job)
+
+    @property
+    def waits_only_for_job(self) -> bool:
+        """Whether nothing but a background job keeps the client running."""
+        return self.has_background_job and not self.has_open_request and not self.open_calls
+
+
+async def wait_for_leftover_job(activity: AgentActivity, has_reported: Callable[[], Awaitable[bool]]) -> None:
+    """Return once an agent that has reported is kept running only by a job, such as a development server."""
+    while True:
+        # Looking twice lets a client without any job exit by itself.
+        was_waiting = activity.waits_only_for_job
+        await asyncio.sleep(JOB_CHECK_S)
+        if was_waiting and activity.waits_only_for_job and await has_reported():
+            return
 
 
 async def wait_for_silence(activity: AgentActivity, waits_for_approval: Callable[[], Awaitable[bool]]) -> RunFailure:

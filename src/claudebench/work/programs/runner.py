@@ -43,7 +43,7 @@ from claudebench.work.model import (
     keep_last_words,
     read_metadata,
 )
-from claudebench.work.programs.activity import wait_for_silence
+from claudebench.work.programs.activity import wait_for_leftover_job, wait_for_silence
 from claudebench.work.programs.failure import OUTAGES, FailureKind
 from claudebench.work.programs.output_lines import LineSplitter
 from claudebench.work.programs.pool import TRY_LATER
@@ -355,13 +355,23 @@ class ProgramRunner:
     def _start_watchers(
         self, job: Job, program: Program, ending: Ending, stop: EarlyStop, began_s: float
     ) -> list[asyncio.Task[None]]:
-        """Start the tasks that stop a program if it has used up a budget, or stays silent."""
+        """Start the tasks that stop a program if it has used up a budget, stays silent, or outlives its report."""
         watchers = []
         if self.budgets:
             watchers.append(asyncio.create_task(self.budgets.watch(job, ending, stop.limit)))
         if program.reports_activity:
             watchers.append(asyncio.create_task(self._stop_if_silent(job, ending, stop, began_s)))
+            watchers.append(asyncio.create_task(self._stop_after_report(job, ending, stop)))
         return watchers
+
+    async def _stop_after_report(self, job: Job, ending: Ending, stop: EarlyStop) -> None:
+        async def has_reported() -> bool:
+            report = await self.server.agent.get_report(job.id, within_ms=0)
+            return report.outcome is not None
+
+        with suppress(TaskInterrupted):  # the task loop cancels the run
+            await wait_for_leftover_job(ending.activity, has_reported)
+            stop.request(None)
 
     async def _stop_if_silent(self, job: Job, ending: Ending, stop: EarlyStop, began_s: float) -> None:
         async def waits_for_approval() -> bool:

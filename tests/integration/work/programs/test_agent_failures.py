@@ -143,6 +143,16 @@ async def test_a_report_does_not_count_if_a_later_call_is_cut_off(claude: Backlo
     assert ((await read_end(claude))[0], claude.landed) == ("failed", [])
 
 
+async def test_a_background_job_does_not_outlive_the_report(claude: Backlog) -> None:
+    """A client that only waits for its development server is stopped, and its change lands."""
+    job = '{"type": "system", "subtype": "background_tasks_changed", "tasks": ["server"]}'
+    await claude.add(f"""echo '{job}'; call "touch page; report completed"; sleep 600""", maxAttempts=1)
+
+    assert await claude.work() == 0
+
+    assert claude.files == ["list", "page"]
+
+
 async def test_an_endless_outage_ends_the_run(claude: Backlog) -> None:
     """`--until-empty` gives up in the end, and the task keeps its attempts."""
     claude.constants[f"{POOL}.AWAITED_OUTAGE_MAX_S"] = 1
