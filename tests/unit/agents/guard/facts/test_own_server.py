@@ -161,7 +161,7 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
     ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a human
     is_for_workers = command.name.startswith("change.") and command.right == "work"  # agents have this right too
-    is_for_workers |= command.name in {"agent.track_instructions", "hook.take_instructions"}
+    is_for_workers |= command.name in {"agent.begin_run", "agent.track_instructions", "hook.take_instructions"}
     assert called == ("deny" if command.needs_person or is_for_workers else "ask" if ends_session else "allow")
     if command.needs_person:
         assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"
