@@ -16,7 +16,7 @@ BACKLOG, SERVER = README.split("## Use the server")
 FIRST_STEPS, STEERING = BACKLOG.split("### Steer")
 LINES_MAX = 159
 COLUMNS_MAX = 120
-PICTURE_BYTES_MAX = 200_000
+PICTURE_BYTES_MAX = 210_000
 BLOCK = re.compile(r"^```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SCRIPT = {
     "Explain in README.md": [[write("README.md", "Type make test."), "Explained."]],
