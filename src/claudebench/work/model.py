@@ -66,6 +66,7 @@ class TaskStage(Enum):
 
     PREPARING = auto()
     WAITING_FOR_AGENT = auto()
+    WAITING_FOR_CHECK = auto()
     WORKING = auto()
     WAITING_FOR_REPAIR = auto()
     REPAIRING = auto()
@@ -82,6 +83,7 @@ class TaskStage(Enum):
 STAGE_LABELS = {
     TaskStage.PREPARING: "preparing",
     TaskStage.WAITING_FOR_AGENT: "waits for an agent",
+    TaskStage.WAITING_FOR_CHECK: "starts after a check that must run alone",
     TaskStage.WORKING: "working",
     TaskStage.WAITING_FOR_REPAIR: "waits for another repair",
     TaskStage.REPAIRING: "repairing",

@@ -89,7 +89,8 @@ class ProgressKind(Enum):
     HOOKS = auto()
     READY = auto()
     REPAIR = auto()
-    CHECKING = auto()
+    CHECKING = auto()  # a check begins in the worktree `slot`
+    PARALLEL_CHECKS = auto()
     PAUSED = auto()
     RESUMED = auto()
     BUDGET = auto()
@@ -112,7 +113,7 @@ class ProgressKind(Enum):
     STAGE = auto()  # `job` is now in `stage`, with `agent` if a program works on it
     OUTPUT = auto()  # the latest line of a job's output
     ENDED = auto()  # an attempt has ended whose outcome is reported elsewhere
-    CHECK_ENDED = auto()
+    CHECK_ENDED = auto()  # in the worktree `slot`
     BACKLOG = auto()  # `count` tasks wait for a worker
     QUESTIONS = auto()  # the guard's open `questions`, oldest first
     IDLE = auto()  # the worker waits for tasks until it is stopped
@@ -177,6 +178,7 @@ LABELS = {
     ProgressKind.READY: "ready",
     ProgressKind.REPAIR: "repair",
     ProgressKind.CHECKING: "checking",
+    ProgressKind.PARALLEL_CHECKS: "parallel checks",
     ProgressKind.PAUSED: "paused",
     ProgressKind.RESUMED: "resumed",
     ProgressKind.BUDGET: "budget",
@@ -214,6 +216,7 @@ class ProgressEvent:
     stage: TaskStage = TaskStage.WORKING
     agent: str = ""
     count: int = 0
+    slot: int = 1
     state: ChangeState | None = None
     questions: Sequence[Question] = ()
     json_fields: Mapping[str, Any] = field(default_factory=dict)

@@ -9,12 +9,23 @@ import pytest
 from tests.integration.repositories import commit_files
 from tests.integration.work.backlog import HELD_CHECK
 
+from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.testing import eventually
+from claudebench.work.merge_queue.refs import name_state_dir
 
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+
+def _keeps_agents_out(backlog: Backlog) -> bool:
+    """Return whether a check waits until no agent runs. An agent that starts holds the same lock, but exclusively."""
+    gate_file = name_state_dir(backlog.shop / ".git") / "agent-gate.lock"
+    if not (backlog.home / "database").exists():
+        return False
+    with gate_file.open() as gate:
+        return try_to_lock(gate, shared=True) and not try_to_lock(gate)
 
 
 @pytest.mark.parametrize(("condition", "event"), [("true", "ready"), ("[ -e new ]", "landed")])
@@ -28,13 +39,54 @@ async def test_one_flaky_failure_is_only_reported(backlog: Backlog, condition: s
     assert "at the second try" in backlog.texts(event)[0]
 
 
+async def test_checks_that_share_a_database_blame_nobody(backlog: Backlog) -> None:
+    """The failure is repeated after the agent that uses the database, and later agents are told, until `auto`."""
+    check = "test ! -d ~/database"
+    await backlog.add("wait_until test -d ~/database; touch first")
+    await backlog.add("mkdir ~/database; wait_until test -e ~/go; rmdir ~/database; touch second")
+
+    async with backlog.working("--agents", "2", check=check):
+        await eventually(lambda: _keeps_agents_out(backlog))
+        backlog.release()
+
+    assert sorted(backlog.landed) == sorted(backlog.runs) == ["t-1", "t-2"]
+    assert any("break each other" in text for text in backlog.texts("parallel checks"))
+
+    await backlog.add('echo "exclusive=$CLAUDEBENCH_EXCLUSIVE_CHECK" > told')
+    await backlog.work(check=check)
+    assert backlog.read("told") == "exclusive=1"
+    assert "Do not run it" in backlog.prompt("t-3")
+    assert "--parallel-checks auto" in backlog.texts("parallel checks")[0]
+
+    await backlog.add("touch fourth")
+    await backlog.work("--parallel-checks", "auto", check=check)
+    assert "Run it yourself" in backlog.prompt("t-4")
+
+
+async def test_the_number_of_checks_is_remembered(backlog: Backlog) -> None:
+    """The next start names it, and each further check worktree gets the setup."""
+    await backlog.work("--parallel-checks", "2", "--setup", "touch .ready", check="test -e .ready")
+    await backlog.add("again && rm bad; again || touch bad; touch new")
+    check = """
+        test -e .ready || exit 1
+        if [ -e ~/failed ]; then echo >> ~/began; until [ $(wc -l < ~/began) -ge 2 ]; do sleep 0.05; done; fi
+        if [ -e bad ]; then touch ~/failed; exit 1; fi
+    """
+
+    assert await backlog.work(check=check) == 0
+
+    assert backlog.texts("parallel checks") == ["at most 2 checks at once, as set with --parallel-checks"]
+    assert backlog.runs == ["t-1", "t-1"]
+    assert (backlog.home / "shop.worktrees/check-2/.ready").exists()
+
+
 async def test_a_slow_check_is_not_repeated_at_the_next_start(backlog: Backlog) -> None:
     """It is repeated once its pass is old, and a quick check is always repeated."""
     check = "echo >> ~/checks"
     counts = []
     for quick_s, recent_s in ((0, 3_600), (0, 3_600), (0, 0), (600, 3_600)):
-        backlog.constants["claudebench.work.merge_queue.checks.QUICK_CHECK_S"] = quick_s
-        backlog.constants["claudebench.work.merge_queue.checks.RECENT_PASS_S"] = recent_s
+        backlog.constants["claudebench.work.merge_queue.checker.QUICK_CHECK_S"] = quick_s
+        backlog.constants["claudebench.work.merge_queue.checker.RECENT_PASS_S"] = recent_s
         await backlog.work(check=check)
         counts.append((backlog.home / "checks").read_text().count("\n"))
 

@@ -52,7 +52,9 @@ for number, stage in enumerate(stages, 1):
     display.emit(ProgressEvent(ProgressKind.STARTED, job.text, job))
     display.emit(ProgressEvent(ProgressKind.STAGE, job=job, stage=stage, agent="claude"))
     display.emit(ProgressEvent(ProgressKind.OUTPUT, "長い 行 " * 500, job))
-display.emit(ProgressEvent(ProgressKind.CHECKING, "t-64"))
+for slot, description in enumerate(["t-61", "t-64", "t-64, second try"], 1):
+    display.emit(ProgressEvent(ProgressKind.CHECKING, description, slot=slot))
+display.emit(ProgressEvent(ProgressKind.CHECK_ENDED, slot=1))
 questions = [ask(f"q-{number}", "claude-1", "echo\\n" * 99) for number in range(1, 33)]
 display.emit(ProgressEvent(ProgressKind.QUESTIONS, questions=[ask("q-99", "claude-2", "ls", "bob"), *questions]))
 with display.show():
@@ -169,7 +171,8 @@ async def test_the_screen_fits_with_32_agents(tmp_path: Path) -> None:
             lines = last_frame(terminal).split("\n")
             return len(lines) < rows and max(map(cell_len, lines)) <= columns and "32 working" in lines[-1]
 
-        await wait_for_frame(terminal, "t-1 +claude", r"and \d+ more\nchecking t-64", "another repair: t-63", "q-1 ")
+        running = r"and \d+ more\nchecking t-64 · .*\nchecking t-64, second try"
+        await wait_for_frame(terminal, "t-1 +claude", running, "another repair: t-63", "q-1 ")
         assert fits(COLUMNS, ROWS)
         assert "q-99" not in terminal.output
         terminal.resize(30, 8)

@@ -66,7 +66,7 @@ class ToyWorktrees(Worktrees):
 
     auditor: GitAuditor
 
-    async def run_check(self, commit: str, on_output: object = None, *, abort_on: object = ()) -> CheckResult:  # noqa: ARG002
+    async def run_check(self, commit: str, on_output: object = None, **_options: object) -> CheckResult:  # noqa: ARG002
         """Check a commit's files without checking them out."""
         await asyncio.sleep(CHECK_S)
         await current_process().step("during the check")

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.testing import Server
+    from claudebench.work.merge_queue.checker import CheckRequest
     from claudebench.work.merge_queue.view import SeriesView
 
 OPERATIONS = 30  # in a run, besides those that interrupt a command
@@ -34,7 +35,7 @@ CHECKED = {
     "squash", "edited squash", "branch deleted", "foreign commit", "push", "interruption", "kill",
 }  # fmt: skip
 _read = SeriesReader.read
-_decide = SeriesChecks.decide
+_try_once = SeriesChecks.try_once
 
 
 class QueueFault(NamedTuple):
@@ -45,9 +46,9 @@ class QueueFault(NamedTuple):
     first_seed: int
 
 
-async def pass_without_check(checker: SeriesChecks, commit: str, description: str, **_options: object) -> CheckResult:
-    is_rebuild = "main with" in description
-    return CheckResult("passed") if is_rebuild else await _decide(checker, commit, description)
+async def pass_without_check(checks: SeriesChecks, request: CheckRequest) -> CheckResult:
+    is_rebuild = "main with" in request.description
+    return CheckResult("passed") if is_rebuild else await _try_once(checks, request)
 
 
 async def read_without_landings(reader: SeriesReader, **options: Any) -> SeriesView:
@@ -57,7 +58,7 @@ async def read_without_landings(reader: SeriesReader, **options: Any) -> SeriesV
 
 
 FAULTS = {
-    "a replayed series is not checked": QueueFault((SeriesChecks, "decide", pass_without_check), "has not passed", 1),
+    "a replayed series is not checked": QueueFault((SeriesChecks, "try_once", pass_without_check), "has not passed", 1),
     "an evicted change is not saved": QueueFault((LandingRefs, "save", AsyncMock()), "is lost", 59),
     "a landing just before a kill is not recorded": QueueFault(
         (SeriesReader, "read", read_without_landings), "ran again|repeats|rejected", 30

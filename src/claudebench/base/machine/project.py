@@ -47,6 +47,7 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
         directory: the monorepo folder in which both commands run, such as `backend`; '' for the top directory.
         remote: the Git remote on which workers of several machines share the landing branch, or ''.
         timeout_s: the time limit for the setup command, and separately for the check.
+        parallel_checks: how many checks may run at once; 0 if a trial decides that.
         verified: whether the commands have passed, or the user chose to have no check.
         team_digest: identifies the commands in `claudebench.toml` that the user last confirmed or declined.
     """
@@ -57,6 +58,7 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
     directory: str = ""
     remote: str = ""
     timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 1800
+    parallel_checks: Annotated[int, msgspec.Meta(ge=0)] = 0
     verified: bool = False
     team_digest: str = ""
 

@@ -67,6 +67,7 @@ class WorkerOptions(NamedTuple):
     timeout: str | None = None
     setup: str | None = None
     check: str | None = None
+    parallel_checks: int | None = None
     remote: str | None = None
     budget: str | None = None
     repair: str | None = None
@@ -89,6 +90,16 @@ from_option = click.option(
 )
 
 
+def _parse_parallel_checks(_context: click.Context, _option: click.Parameter, value: str | None) -> int | None:
+    if value is None:
+        return None
+    if value == "auto":
+        return 0
+    if not value.isdecimal() or int(value) < 1:
+        raise click.BadParameter(f"{value!r} is no number of checks. Pass 1 or more, or auto.")
+    return int(value)
+
+
 @click.command(context_settings={"allow_interspersed_args": False}, epilog=example("claudebench work --agents 3"))
 @click.argument(
     "command",
@@ -103,6 +114,12 @@ from_option = click.option(
     "--check",
     metavar="CMD",
     help="Command that each change must pass, '' for none, or `ask` to choose again. Saved once it has passed.",
+)
+@click.option(
+    "--parallel-checks",
+    metavar="N|auto",
+    callback=_parse_parallel_checks,
+    help="Number of checks at once, or `auto` to find out whether up to 4 work [default: auto]. It is remembered.",
 )
 @click.option(
     "--sandbox/--no-sandbox",
@@ -364,6 +381,7 @@ def _choose_project(
             may_repair=options.repair is not None,
             is_sandboxed=options.sandbox,
             target=forge.target if forge else None,
+            parallel_checks=options.parallel_checks,
         ),
         client=client,
         programs=programs,

@@ -45,6 +45,7 @@ class ReviewProgress:
 
     def __init__(self) -> None:
         self._bar = ExitStack()
+        self._checks: dict[int, str] = {}  # the descriptions of the running checks, by worktree
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
@@ -57,15 +58,21 @@ class ReviewProgress:
         """Show the running step, or print a note."""
         match event.kind:
             case ProgressKind.CHECKING:
-                self.show(f"checking {event.text}")
+                self._checks[event.slot] = event.text
+                self._show_checks()
                 if not sys.stderr.isatty():
                     output.print_note(f"checking {event.text}")
             case ProgressKind.CHECK_ENDED:
-                self.show("updating the branches")
+                del self._checks[event.slot]
+                self._show_checks()
             case ProgressKind.REMOVED | ProgressKind.DROP:
                 pass  # the command's result names the changes that have left the series
             case _:
                 output.print_note(event.text)
+
+    def _show_checks(self) -> None:
+        running = " · ".join(f"checking {description}" for description in self._checks.values())
+        self.show(running or "updating the branches")
 
     def show(self, description: str) -> None:
         """Replace the description of the running step."""

@@ -65,11 +65,11 @@ class WorkerDisplay:
             case _ if event.job:
                 self._show_attempt(event.job, event)
             case ProgressKind.CHECKING:
-                screen.check = RunningCheck(event.text, monotonic())
+                screen.checks[event.slot] = RunningCheck(event.text, monotonic())
                 if not self.has_screen:
                     self._print(_format_event("", event.label, excerpt(event.text)), event)
             case ProgressKind.CHECK_ENDED:
-                screen.check = None
+                screen.checks.pop(event.slot, None)
             case ProgressKind.BACKLOG:
                 screen.backlog = event.count
             case ProgressKind.QUESTIONS:

@@ -36,7 +36,12 @@ TITLE_WIDTH_MAX = 40
 AGENT_WIDTH_MAX = 24
 EVENT_LINES = 3  # of the terminal are left to the latest events
 ACTIVE_STAGES = (TaskStage.PREPARING, TaskStage.WORKING, TaskStage.REPAIRING, TaskStage.RUNNING_HOOKS)
-WAITING_STAGES = (TaskStage.QUEUED, TaskStage.WAITING_FOR_REPAIR, TaskStage.WAITING_FOR_AGENT)
+WAITING_STAGES = (
+    TaskStage.QUEUED,
+    TaskStage.WAITING_FOR_REPAIR,
+    TaskStage.WAITING_FOR_AGENT,
+    TaskStage.WAITING_FOR_CHECK,
+)
 HOW_TO_ANSWER = "answer with: claudebench approval watch, or: claudebench approval allow|deny {id}"
 
 
@@ -84,7 +89,7 @@ class WorkerScreen:
     """The content of the screen. Rich draws it from another thread, so each method reads a field only once."""
 
     rows: dict[Job, RunningTaskRow] = field(default_factory=dict)
-    check: RunningCheck | None = None
+    checks: dict[int, RunningCheck] = field(default_factory=dict)  # by worktree, oldest first
     questions: Sequence[Question] = ()
     backlog: int = 0
 
@@ -105,7 +110,7 @@ class WorkerScreen:
         return lines[-height:]
 
     def _describe_queue(self, rows: list[RunningTaskRow]) -> Iterator[WorkerScreenLine]:
-        if check := self.check:
+        for check in list(self.checks.values()):
             elapsed = _format_seconds(monotonic() - check.began_s)
             yield WorkerScreenLine(f"checking {excerpt(check.description)} · {elapsed}", "cyan")
         longest_wait_first = sorted(rows, key=lambda row: row.stage_began_s)

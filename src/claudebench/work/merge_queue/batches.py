@@ -1,10 +1,11 @@
 """Lands the changes that wait in one worker, several with one check.
 
 A batch takes what is waiting, and never waits for more. Its size limit doubles after a pass and halves after a failure,
-like the window of Zuul. A failed batch is bisected: its first half is tried next, until one change is left.
+like the window of Zuul.
 
-A change goes back to its agent only after two failures that no other change explains, so one flaky check costs no agent
-run. Its failed batch counts as one of them if all other members have landed since.
+The members of a failed batch leave the queue, which continues without them. Each is checked alone, side by side. For
+one that fails, `blame.py` finds the cause. Those that pass return as the next batch. A batch is split into halves
+instead if all its members pass alone, or if too few checks may run at once.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
@@ -22,6 +24,8 @@ from claudebench.errors import Stale
 from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.git.command import GitError
 from claudebench.work.git.merging.three_way import find_markers
+from claudebench.work.merge_queue.blame import FailedChange, FailureCause
+from claudebench.work.merge_queue.checker import CheckRequest
 from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, SeriesBlocked
@@ -40,8 +44,8 @@ if TYPE_CHECKING:
     from claudebench.work.model import Snapshot
 
 FIRST_BATCH_MIN = 4
-BATCH_MIN = 2  # even if a third of the changes fail, pairs need fewer checks than single changes
 BATCH_MAX = 64
+SINGLES_PER_SLOT = 2  # with more members for each check worktree, halving finds a failure sooner
 ALL_PATHS = "/"  # stands for every path in a `RepairHold`; no file has this name
 
 
@@ -49,14 +53,12 @@ class LandingVerdict(NamedTuple):
     """The merge queue's answer to a submission.
 
     `overtaken` means that the revision passes on its own base, but not with newer work. `withdrawn` means that it is
-    no longer wanted, because its task has ended, or has another worker or an unread instruction. With
-    `may_be_overtaken`, the check has failed, but was not tried on the revision's own base.
+    no longer wanted, because its task has ended, or has another worker or an unread instruction.
     """
 
     kind: Literal["landed", "unchanged", "conflict", "overtaken", "check failed", "push refused", "withdrawn"]
     check: CheckResult = CheckResult("unchecked")
     conflicts: Sequence[str] = ()
-    may_be_overtaken: bool = False
 
 
 class RepairHold(NamedTuple):
@@ -64,13 +66,6 @@ class RepairHold(NamedTuple):
 
     paths: Collection[str]
     tree: str = ""
-
-
-class LoneFailure(NamedTuple):
-    """A failed check of a commit that has one new revision."""
-
-    commit: str
-    check: CheckResult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,19 +105,16 @@ class QueueEntry:
         commit: the revision as a commit that is not written yet.
         paths: the files that it changes.
         held_by: the repair that it had to wait for when it was last tried.
-        batchmates: the other members of its last failed batch.
-        failure: its failed check in a batch of one, until `_judge` has found the cause.
-        flaky_output: that check's output, if the second try has passed.
+        is_examined: whether it is out of the queue, because it is checked alone after a failure.
+        flaky_output: the output of a failure that has not happened again.
     """
 
     submission: RevisionSubmission
     commit: SeriesCommit
     paths: set[str]
     held_by: RepairHold | None = None
-    batchmates: list[QueueEntry] = field(default_factory=list)
-    failure: LoneFailure | None = None
+    is_examined: bool = False
     flaky_output: str = ""
-    has_landed: bool = False
     verdict: asyncio.Future[LandingVerdict] = field(default_factory=asyncio.Future)
 
     def answer(self, verdict: LandingVerdict | Exception) -> None:
@@ -139,6 +131,16 @@ class QueueEntry:
         return ALL_PATHS in paths or not self.paths.isdisjoint(paths)
 
 
+class PlannedBatch(NamedTuple):
+    """Members of a failed batch that are checked together next, without newer arrivals.
+
+    Files that have failed before get a second try only if each member has passed alone.
+    """
+
+    entries: list[QueueEntry]
+    has_passed_alone: bool = False
+
+
 class BatchLander:
     """The waiting changes of one worker.
 
@@ -152,9 +154,10 @@ class BatchLander:
         self._size_limit = min(max(agents, FIRST_BATCH_MIN), BATCH_MAX)
         self._waiting: list[QueueEntry] = []  # in order of arrival, including the current batch
         self._batch: list[QueueEntry] = []
-        self._suspects: list[QueueEntry] = []  # the last batch that failed, until its culprit is found
+        self._planned: list[PlannedBatch] = []  # these go first, in this order
+        self._examinations: set[asyncio.Task[None]] = set()  # one for each failed batch
+        self._has_base_failed = False
         self._holds: list[RepairHold] = []
-        self._was_last_verdict_bad = False
         self._has_work = asyncio.Event()
         self._batch_ended = asyncio.Event()
 
@@ -165,8 +168,10 @@ class BatchLander:
         try:
             yield
         finally:
-            landing.cancel()
-            await asyncio.wait([landing])  # until the check's processes have ended
+            tasks = [landing, *self._examinations]
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)  # until the checks' processes have ended
 
     async def submit(self, submission: RevisionSubmission) -> LandingVerdict:
         """Queue a revision, and wait for its verdict.
@@ -211,43 +216,29 @@ class BatchLander:
     async def _land_forever(self) -> None:
         while True:
             self._has_work.clear()
-            if not self._find_unjudged() and not any(map(self._may_land, self._waiting)):
-                self._series.checks.forget_failures()
+            if not any(map(self._may_land, self._waiting)):
+                if not self._examinations:
+                    self._series.checks.forget_failures()
                 await self._has_work.wait()
                 continue
             try:
                 # Someone else has moved the branch, or a submitter has stopped waiting, so start again.
                 with suppress(Stale, CheckAborted):
                     async with self._series.take_turn() as view:
-                        await self._take_step(view)
+                        await self._land_batch(view)
             except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
-                for entry in self._waiting:
-                    entry.answer(error)
-            await _report_stage(self._batch, TaskStage.QUEUED)
+                self._answer_all(error)
+            await _report_stage([entry for entry in self._batch if not entry.is_examined], TaskStage.QUEUED)
             self._batch = []
             self._batch_ended.set()
             self._batch_ended = asyncio.Event()
 
-    async def _take_step(self, view: SeriesView) -> None:
-        """Judge a revision that has failed, or else try a batch."""
-        entry = self._find_unjudged()
-        if not entry or not entry.failure:
-            await self._land_batch(view)
-            return
-        await self._judge(view, entry, entry.failure)
-        await self._series.checks.forget_failure(entry.failure.commit)  # the agent may submit the same tree again
-        entry.failure = None
-        entry.batchmates = []
-
-    def _find_unjudged(self) -> QueueEntry | None:
-        """Return an entry that has failed alone, once its batchmates have had their check."""
+    def _answer_all(self, error: Exception) -> None:
         for entry in self._waiting:
-            if entry.failure and not entry.verdict.done() and not any(map(self._may_land, entry.batchmates)):
-                return entry
-        return None
+            entry.answer(error)
 
     def _may_land(self, entry: QueueEntry) -> bool:
-        if entry.verdict.done() or entry.failure:
+        if entry.verdict.done() or entry.is_examined:
             return False
         return entry.held_by not in self._holds
 
@@ -276,6 +267,10 @@ class BatchLander:
 
     async def _land_batch(self, view: SeriesView) -> None:
         """Check one batch, and land it or narrow down its failure. Entries without a verdict keep waiting."""
+        if self._has_base_failed:
+            self._has_base_failed = False
+            await self._series.handle_failed_base(view)
+            return
         plan = await self._series.planner.plan(view)
         if (
             plan.removals and not self._repository.checker.is_repairing_target
@@ -283,31 +278,41 @@ class BatchLander:
             await self._series.rebuild_in_turn(view)
             return
         await self._release_held()
-        steps = await self._fill_batch(view, plan)
+        planned = self._planned.pop(0) if self._planned else None
+        steps = await self._fill_batch(view, plan, planned)
         if not self._batch:
             return
         commits = await self._repository.replayer.write(view.tips.target, steps)
-        if failure := await self._series.checks.find_failure(commits[-1].id):
-            # The rest of a failed batch has landed, so this is the same tree, and the same single failure.
-            for entry in self._batch:
-                entry.batchmates = []
-            await self._note_failure(view, commits[-1].id, failure)
-            return
-        await _report_stage(self._batch, TaskStage.CHECKING)
-        if any(entry.verdict.done() for entry in self._batch):  # its task was taken back, so this tree cannot land
-            return
-        task_ids = [entry.submission.task_id for entry in self._batch]
-        verdicts = [entry.verdict for entry in self._batch]
-        check = await self._series.checks.try_once(commits[-1].id, list_names(task_ids), abort_on=verdicts)
+        check = await self._check_batch(commits[-1].id, planned)
         if check.has_failed:
-            await self._note_failure(view, commits[-1].id, check)
+            await self._trace_failure(view, plan, commits[-1].id)
             return
 
         if await self._has_outdated_correction(view):
             return
         flaky_output = check.flaky_output or max(entry.flaky_output for entry in self._batch)
+        task_ids = [entry.submission.task_id for entry in self._batch]
         check = msgspec.structs.replace(check, flaky_output=flaky_output, batch=task_ids if len(task_ids) > 1 else [])
         await self._try_to_publish(view, CheckedSeries(commits, check, plan.removals))
+
+    async def _check_batch(self, commit: str, planned: PlannedBatch | None) -> CheckResult:
+        """Return the batch's result, and adapt the size limit to it."""
+        failure = await self._series.checks.find_failure(commit)  # as for a second half, once the first has landed
+        if failure and (failure.timed_out or not planned or not planned.has_passed_alone):
+            return failure
+        await _report_stage(self._batch, TaskStage.CHECKING)
+        names = list_names([entry.submission.task_id for entry in self._batch])
+        request = CheckRequest(commit, names, abort_on=[entry.verdict for entry in self._batch])
+        request.raise_if_aborted()  # a task was taken back, so this tree cannot land, even if it has passed before
+        check = await self._series.checks.try_once(request)
+        if planned:
+            return check
+        if check.has_failed:
+            singles_max = SINGLES_PER_SLOT * await self._repository.checker.expect_limit()
+            self._size_limit = max(self._size_limit // 2, min(self._size_limit, singles_max))
+        elif len(self._batch) >= self._size_limit:
+            self._size_limit = min(2 * self._size_limit, BATCH_MAX)
+        return check
 
     async def _try_to_publish(self, view: SeriesView, checked: CheckedSeries) -> None:
         """Land a batch that has passed, or find the member that the server or the remote refuses."""
@@ -318,9 +323,12 @@ class BatchLander:
                 if entry.commit.change_id in error.change_ids:
                     entry.answer(LandingVerdict("withdrawn"))
         except (PushRefused, PushNeedsScope) as error:
-            culprit = await self._narrow_down(view)
-            if not culprit:
+            if await self._rebuild_if_outdated(view):
                 return
+            if len(self._batch) > 1:
+                self._split_batch()
+                return
+            (culprit,) = self._batch
             # If the remote also declines an empty commit, this raises, and the merge queue pauses.
             await self._series.refs.try_push(
                 await self._repository.replayer.write_empty(view.tips.published or view.tips.target)
@@ -329,17 +337,15 @@ class BatchLander:
                 culprit.answer(SeriesBlocked(f"{error.reason} Then answer to try again."))
             else:
                 refusal = CheckResult("failed", f"git push {self._repository.project.remote}", output=error.output)
-                self._send_back(culprit, LandingVerdict("push refused", refusal))
+                culprit.answer(LandingVerdict("push refused", refusal))
 
-    async def _fill_batch(self, view: SeriesView, plan: RebuildPlan) -> list[ReplayStep]:
+    async def _fill_batch(self, view: SeriesView, plan: RebuildPlan, planned: PlannedBatch | None) -> list[ReplayStep]:
         """Choose the next batch, and return the plan's steps with its revisions on top."""
-        self._suspects = [entry for entry in self._suspects if self._may_land(entry)]
-        size_limit = max(len(self._suspects) // 2, 1) if self._suspects else self._size_limit
         steps = plan.steps
         tried: set[QueueEntry] = set()
-        while len(self._batch) < size_limit:
+        while planned or len(self._batch) < self._size_limit:
             # Read the list again in each iteration, because more changes arrive while git runs.
-            entries = [entry for entry in self._suspects or self._waiting if entry not in tried]
+            entries = [entry for entry in (planned.entries if planned else self._waiting) if entry not in tried]
             entry = max(filter(self._may_land, entries), key=lambda entry: entry.submission.is_repair, default=None)
             if entry is None:
                 break
@@ -432,7 +438,7 @@ class BatchLander:
         return not corrected.issubset(commit.id for commit in latest.commits)
 
     async def _publish(self, view: SeriesView, checked: CheckedSeries) -> None:
-        """Land the batch, and allow a larger one."""
+        """Land the batch."""
         revisions = []
         for entry in self._batch:
             submission = entry.submission
@@ -444,67 +450,118 @@ class BatchLander:
             )
         await self._series.publish(view, checked, revisions)
         for entry in self._batch:
-            entry.has_landed = True
             entry.answer(LandingVerdict("landed", checked.check))
-        self._was_last_verdict_bad = False
-        if not self._suspects and len(self._batch) >= self._size_limit:
-            self._size_limit = min(2 * self._size_limit, BATCH_MAX)
 
-    async def _note_failure(self, view: SeriesView, commit: str, check: CheckResult) -> None:
-        """Remember the batch's failed check as evidence against its members."""
-        if culprit := await self._narrow_down(view):
-            culprit.failure = LoneFailure(commit, check)
-        elif self._suspects == self._batch:
-            for entry in self._batch:
-                entry.batchmates = [other for other in self._batch if other is not entry]
+    async def _rebuild_if_outdated(self, view: SeriesView) -> bool:
+        """Rebuild the series if a moved target may be the cause of a failure. Return whether it was rebuilt."""
+        if self._repository.checker.is_repairing_target or await self._series.is_up_to_date(view):
+            return False
+        await self._series.rebuild_in_turn(view)
+        return True
 
-    async def _narrow_down(self, view: SeriesView) -> QueueEntry | None:
-        """Take the next step after a failure. Return the only possible culprit, once there is just one."""
-        if not self._repository.checker.is_repairing_target and not await self._series.is_up_to_date(view):
-            await self._series.rebuild_in_turn(view)  # the moved target may be the cause
-            return None
-        if not self._suspects:
-            self._size_limit = max(self._size_limit // 2, BATCH_MIN)
-        self._suspects = list(self._batch)
-        return self._batch[0] if len(self._batch) == 1 else None
+    def _split_batch(self) -> None:
+        middle = len(self._batch) // 2
+        halves = (self._batch[:middle], self._batch[middle:])
+        self._planned[:0] = [PlannedBatch(half) for half in halves]
 
-    async def _judge(self, view: SeriesView, entry: QueueEntry, failure: LoneFailure) -> None:
-        """Find out why a single revision has failed. If it is not at fault, it keeps waiting."""
-        checks = self._series.checks
-        task_id = entry.submission.task_id
-        check = failure.check
-        has_newer_work = entry.commit.tree != await self._repository.replayer.tree_of(failure.commit)
-        has_failed_twice = entry.batchmates and all(other.has_landed for other in entry.batchmates)
-        if has_failed_twice and entry.commit.revision == 1:  # a later revision is worth more checks, to find the cause
-            entry.answer(LandingVerdict("check failed", check, may_be_overtaken=has_newer_work))
+    async def _trace_failure(self, view: SeriesView, plan: RebuildPlan, failed_commit: str) -> None:
+        """Begin to examine the members of the batch that has failed, or else split it."""
+        if await self._rebuild_if_outdated(view):
             return
+        if len(self._batch) == 1:
+            singles = {self._batch[0]: failed_commit}
+        else:
+            singles = await self._write_singles(view, plan)
+        if not singles:
+            self._split_batch()
+            return
+        for entry in self._batch:
+            entry.is_examined = True
+        examination = asyncio.create_task(self._examine(view, list(self._batch), singles))
+        self._examinations.add(examination)
+        examination.add_done_callback(self._end_examination)
 
-        # The second try is on the agent's own files. That also tells a bug from a clash with newer work.
-        passes_alone = False
-        if has_newer_work and not check.timed_out:
-            own_commit = entry.submission.snapshot.commit
-            alone = await checks.try_once(own_commit, f"{task_id} without newer work", abort_on=[entry.verdict])
-            passes_alone = not alone.has_failed
-        if passes_alone or not has_newer_work:
-            check = await checks.decide(failure.commit, task_id, abort_on=[entry.verdict])
-        if not check.has_failed:
-            entry.flaky_output = check.flaky_output
-        elif passes_alone:
-            self._send_back(entry, LandingVerdict("overtaken", check))
-        elif await self._is_base_sound(view, task_id):
-            self._send_back(entry, LandingVerdict("check failed", check))
+    async def _write_singles(self, view: SeriesView, plan: RebuildPlan) -> dict[QueueEntry, str]:
+        """Return a commit of each member alone on the series, for those that are worth checking like that."""
+        limit = await self._repository.checker.expect_limit()
+        if limit == 1 or len(self._batch) > SINGLES_PER_SLOT * limit:
+            return {}
+        replayer = self._repository.replayer
+        singles = {}
+        for entry in self._batch:
+            merged = await replayer.apply(entry.commit, plan.tree)
+            if merged.conflicts:  # it applies only on top of another member
+                continue
+            commits = await replayer.write(view.tips.target, [*plan.steps, ReplayStep(entry.commit, merged.tree)])
+            if not await self._series.checks.find_pass(commits[-1].id):
+                singles[entry] = commits[-1].id
+        return singles
 
-    async def _is_base_sound(self, view: SeriesView, task_id: str) -> bool:
-        """Return whether the series still passes without a failed revision. If not, rebuild it, which may pause."""
-        # The base has passed before. While others wait, it is checked again only after two failures in a row.
-        is_queue_busy = any(map(self._may_land, self._waiting))
-        if self._repository.checker.is_repairing_target or (is_queue_busy and not self._was_last_verdict_bad):
-            return True
-        return await self._series.recheck_base(view, task_id)
+    async def _examine(self, view: SeriesView, members: list[QueueEntry], singles: dict[QueueEntry, str]) -> None:
+        """Check the members of a failed batch alone. This runs without the series' turn, and moves no branch."""
+        checks = self._series.checks
+        unchecked = set(singles)
+        cleared = list(members)
 
-    def _send_back(self, entry: QueueEntry, verdict: LandingVerdict) -> None:
-        entry.answer(verdict)
-        self._was_last_verdict_bad = True
+        async def examine(entry: QueueEntry) -> None:
+            request = CheckRequest(singles[entry], entry.submission.task_id, [entry.verdict])
+            with suppress(CheckAborted):
+                try:
+                    result = await checks.find_failure(request.commit)
+                    result = result or await checks.try_once(request._replace(may_wait=True))
+                    if result.has_failed:
+                        cleared.remove(entry)
+                finally:
+                    unchecked.remove(entry)
+                    if not unchecked:  # they do not wait for the second tries of the others
+                        await self._return_to_queue(cleared)
+                if result.has_failed:
+                    await self._act_on_failure(view, entry, request, result)
+
+        try:
+            await _report_stage(members, TaskStage.CHECKING)
+            await self._repository.checker.side_by_side(*(partial(examine, entry) for entry in singles))
+        except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
+            self._answer_all(error)
+
+    def _end_examination(self, examination: asyncio.Task[None]) -> None:
+        self._examinations.remove(examination)
+        self._has_work.set()
+
+    async def _act_on_failure(
+        self, view: SeriesView, entry: QueueEntry, request: CheckRequest, failure: CheckResult
+    ) -> None:
+        """Send a revision that has failed alone back to its agent, or return it to the queue if it is not at fault."""
+        failed = FailedChange(
+            self._repository,
+            self._series.checks,
+            on_series=request,
+            failure=failure,
+            own_commit=entry.submission.snapshot.commit,
+            base=self._series.choose_base(view, entry.submission.task_id)._replace(abort_on=request.abort_on),
+        )
+        cause, check = await failed.find_cause()
+        match cause:
+            case FailureCause.CHANGE:
+                entry.answer(LandingVerdict("check failed", check))
+            case FailureCause.NEWER_WORK:
+                entry.answer(LandingVerdict("overtaken", check))
+            case FailureCause.CHANCE:
+                entry.flaky_output = check.flaky_output
+                await self._return_to_queue([entry])
+            case FailureCause.BASE:
+                self._has_base_failed = True
+                await self._return_to_queue([entry])
+
+    async def _return_to_queue(self, entries: list[QueueEntry]) -> None:
+        """Make examined entries the next batch, after those that are planned already."""
+        if not entries:
+            return
+        await _report_stage(entries, TaskStage.QUEUED)
+        for entry in entries:
+            entry.is_examined = False
+        self._planned.append(PlannedBatch(entries, has_passed_alone=True))
+        self._has_work.set()
 
 
 async def _report_stage(entries: Sequence[QueueEntry], stage: TaskStage) -> None:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from claudebench.client.generated.types import ChangeRevision
 from claudebench.client.records.change import ChangeOutcome, ChangeState, CheckResult, CodeChange
 from claudebench.errors import Conflict, Stale
+from claudebench.work.merge_queue.checker import CheckRequest, CheckRun
 from claudebench.work.merge_queue.refs import LandingRefs
 from claudebench.work.merge_queue.replay import ReplayStep, top_of, with_message
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
@@ -87,13 +88,13 @@ class LandingSeries(Series):
         """Return `base` itself."""
         return base
 
-    async def recheck_base(self, view: SeriesView, task_id: str) -> bool:
-        """Return whether the series passes without a task's failed revision. If not, rebuild it, which may pause."""
-        base = view.tips.landed or view.tips.target
-        result = await self.checks.decide_again(base, f"the landed work without {task_id}")
-        if result.has_failed:
-            await self.rebuild_in_turn(view)
-        return not result.has_failed
+    def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:
+        """Return the tip of the series."""
+        return CheckRequest(view.tips.landed or view.tips.target, f"the landed work without {task_id}")
+
+    async def handle_failed_base(self, view: SeriesView) -> None:
+        """Rebuild the series, which evicts the change that fails now, or finds that the target fails."""
+        await self.rebuild_in_turn(view)
 
     async def verify(self, trial: CheckedCommit | None = None) -> CheckedSeries:
         """Make sure that work can land: commits can be signed, the branch can move, and the check passes now.
@@ -101,7 +102,7 @@ class LandingSeries(Series):
         `trial` is a check that has just run. It counts as the first try on its commit.
         """
         if trial:
-            await self.checks.record(trial.commit, trial.result)
+            await self.checks.record(trial.commit, CheckRun(trial.result))
         await self.refs.require_not_checked_out()
         view = await self.read()
         await self._repository.replayer.write_empty(view.tips.target)
@@ -109,7 +110,7 @@ class LandingSeries(Series):
         commits = await self._repository.replayer.write(view.tips.target, plan.steps)
         top = top_of(view.tips.target, commits)
         if await self.checks.needs_first_check(top, trial):
-            await self.checks.decide_again(top, self.planner.describe(view, commits))
+            await self.checks.decide_again(CheckRequest(top, self.planner.describe(view, commits)))
         return await self.rebuild()
 
     async def foresee_drop(self, view: SeriesView, change_ids: Collection[str]) -> list[ChangeRemoval]:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.client.records.change import ChangeState
+from claudebench.work.merge_queue.checker import CheckRequest
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import ReplayStep, top_of
 from claudebench.work.merge_queue.view import ChangeRemoval
@@ -98,7 +101,7 @@ class RebuildPlanner:
         """Plan the series, write its commits, and check the last one. The check may have failed."""
         plan = await self.plan(view, without)
         commits = await self._replayer.write(view.tips.target, plan.steps)
-        check = await self._checks.decide(top_of(view.tips.target, commits), self.describe(view, commits))
+        check = await self._checks.decide(self._request_check(view, commits))
         return CheckedSeries(commits, check, plan.removals)
 
     async def build_passing(self, view: SeriesView, without: Iterable[ChangeRemoval] = ()) -> CheckedSeries:
@@ -108,37 +111,77 @@ class RebuildPlanner:
             TargetFails: the series fails, and so does the target alone.
         """
         removals = list(without)
-        series = await self.build(view, removals)
-        if not series.check.has_failed:
-            return series  # the failures of a waiting batch still count
+        has_failed = False
         try:
-            while series.check.has_failed:
-                await require_passing_target(self._repository, self._checks, view.tips.target)
-                culprit = await self._bisect(view, series.commits)
+            while True:
+                plan = await self.plan(view, removals)
+                commits = await self._replayer.write(view.tips.target, plan.steps)
+                check = await decide_with_target(
+                    self._repository, self._checks, self._request_check(view, commits), view.tips.target
+                )
+                if not check.has_failed:
+                    return CheckedSeries(commits, check, plan.removals)
+                has_failed = True
+                await require_passing_target(self._repository, self._checks, view.tips.target, trusts_earlier_pass=True)
+                culprit = await self._find_first_failure(view, commits)
                 removals.append(_evict(view.changes[culprit.change_id], "fails the check"))
-                series = await self.build(view, removals)
         finally:
-            self._checks.forget_failures()
-        return series
+            if has_failed:  # otherwise the failures of a waiting batch still count
+                self._checks.forget_failures()
 
     def describe(self, view: SeriesView, commits: Sequence[SeriesCommit]) -> str:
         """Return a description such as `main with t-2 and t-3`."""
         names = [change.name for change in view.group(commits).values()]
         return f"{self._target_name} with {list_names(names)}" if names else self._target_name
 
-    async def _bisect(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:
-        """Return a commit that fails while its parent passes. The last one is known to fail, and their base to pass."""
+    def _request_check(self, view: SeriesView, commits: list[SeriesCommit]) -> CheckRequest:
+        return CheckRequest(top_of(view.tips.target, commits), self.describe(view, commits))
+
+    async def _find_first_failure(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:
+        """Return a commit that fails while its parent passes. The last one is known to fail, and their base to pass.
+
+        This is a bisection that checks as many prefixes at once as it may.
+        """
+        checker = self._repository.checker
         passing_count = 0
         failing_count = len(commits)
-        while failing_count - passing_count > 1:
-            prefix = commits[: (passing_count + failing_count) // 2]
+        failed_counts = {failing_count}
+
+        async def check_prefix(count: int) -> None:
             # An earlier pass may be outdated, and would put the blame on a later change.
-            result = await self._checks.decide_again(prefix[-1].id, self.describe(view, prefix))
+            result = await self._checks.decide_again(self._request_check(view, commits[:count]))
             if result.has_failed:
-                failing_count = len(prefix)
-            else:
-                passing_count = len(prefix)
+                failed_counts.add(count)
+
+        while (distance := failing_count - passing_count) > 1:
+            parts = min(checker.limit + 1, distance)
+            counts = [passing_count + distance * part // parts for part in range(1, parts)]
+            await checker.side_by_side(*(partial(check_prefix, count) for count in counts))
+            failing_count = min(failed_counts)
+            passing_count = max(count for count in [passing_count, *counts] if count < failing_count)
         return commits[failing_count - 1]
+
+
+async def decide_with_target(
+    repository: Repository, checks: SeriesChecks, request: CheckRequest, target: str
+) -> CheckResult:
+    """Decide whether a commit passes. If it fails, the target has a result that is newer than its first failure."""
+    result = await checks.find_failure(request.commit) or await checks.try_once(request)
+    if not result.has_failed:
+        return result
+    failed_at_s = monotonic()
+
+    async def try_again() -> None:
+        nonlocal result
+        result = await checks.decide(request)
+
+    async def check_target() -> None:
+        if result.has_failed:
+            await checks.decide_again(CheckRequest(target, repository.target_name), since_s=failed_at_s)
+
+    await repository.checker.side_by_side(try_again, check_target)
+    # No check runs here, unless the target has shown that the two may have disturbed each other.
+    return await checks.decide(request)
 
 
 async def require_passing_target(
@@ -147,7 +190,7 @@ async def require_passing_target(
     """Return the check's pass on the target alone, or raise `TargetFails`."""
     name = repository.target_name
     decide = checks.decide if trusts_earlier_pass else checks.decide_again
-    result = await decide(target, name)
+    result = await decide(CheckRequest(target, name))
     if result.has_failed:
         step = "check" if result.command == checks.command else "setup"
         raise TargetFails(

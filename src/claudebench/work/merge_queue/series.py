@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from claudebench.client.generated.types import ChangeRevision
     from claudebench.client.records.change import ChangeAuthor, ChangeOutcome, ChangeRecord, CheckResult
     from claudebench.work.commit_message import CommitStyle
+    from claudebench.work.merge_queue.checker import CheckRequest
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.refs import LandingRefs
@@ -105,8 +106,12 @@ class Series(ABC):
         """Return whether the branch needs neither a rebuild nor a check."""
 
     @abstractmethod
-    async def recheck_base(self, view: SeriesView, task_id: str) -> bool:
-        """Return whether a task's failed revision is to blame, and not its base. This needs the turn, and may pause."""
+    def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:
+        """Return what must pass the check before a task's failed revision is blamed."""
+
+    @abstractmethod
+    async def handle_failed_base(self, view: SeriesView) -> None:
+        """Act on a failure of what `choose_base` has returned. This needs the turn, and may pause."""
 
     @abstractmethod
     async def record_findings(self) -> SeriesView:

@@ -246,11 +246,14 @@ async def _run_program(
     attempt.show_stage(stage, program.name)
     job.note(f"{program.name} starts {stage.label}")
     await lend_instructions(worktree.files)
+    environment = worktree.environment
+    if attempt.repository.checker.is_exclusive:
+        environment["CLAUDEBENCH_EXCLUSIVE_CHECK"] = "1"
     try:
         with worktree.files.protect_settings(is_for_agent=True):
             async with reporting_changed_files(attempt, worktree):
                 ending = await attempt.programs.run_until_reported(
-                    job, program, assignment, worktree.environment, [worktree.lock]
+                    job, program, assignment, environment, [worktree.lock]
                 )
     except Unguarded as error:
         # After an earlier run, the task's own change is the likely cause, so other tasks can continue.
@@ -286,7 +289,8 @@ def _undo_run(worktree: Worktree, previous: RoundState) -> None:
 
 def _describe_next_steps(attempt: CodingAttempt) -> str:
     """Return the prompt's rule about what happens to the finished work."""
-    check = describe_check(attempt.repository.project.check, attempt.repository.checker.usual_s)
+    checker = attempt.repository.checker
+    check = describe_check(checker.command, checker.usual_s, is_exclusive=checker.is_exclusive)
     return f"{check}\n{IN_PULL_REQUEST}" if is_pull_series(attempt.change.series) else check
 
 

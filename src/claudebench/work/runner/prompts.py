@@ -48,6 +48,9 @@ WITH_CHECK = "`{}` must pass. Run it yourself in the top directory. Do not delet
 WITH_SLOW_CHECK = """\
 `{}` must pass. It is slow, so run only the tests that your change affects. Do not delete or skip tests to make it \
 pass."""
+WITH_EXCLUSIVE_CHECK = """\
+`{}` must pass. Do not run it: its runs break each other, for example through a shared test database. It runs after \
+you finish, and you get any failure. Run only tests that share nothing. Do not delete or skip tests to make it pass."""
 WITHOUT_CHECK = "No check runs on your change, so test it yourself."
 IN_SANDBOX = """\
 You run in a sandbox without the user's files and credentials; if you need one, ask instead of working around it. \
@@ -84,10 +87,12 @@ class TaskBriefing(NamedTuple):
     is_interrupted: bool = False  # an agent has begun this round, and could not finish it
 
 
-def describe_check(command: str, usual_s: float) -> str:
+def describe_check(command: str, usual_s: float, *, is_exclusive: bool = False) -> str:
     """Return the rule about the check for `write_prompt`. `usual_s` is how long the check takes."""
     if not command:
         return WITHOUT_CHECK
+    if is_exclusive:
+        return WITH_EXCLUSIVE_CHECK.format(command)
     return (WITH_SLOW_CHECK if usual_s >= SLOW_CHECK_S else WITH_CHECK).format(command)
 
 

@@ -11,6 +11,7 @@ The worktree's `RoundState` is saved after each step, so that a crash loses no f
 from __future__ import annotations
 
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from claudebench.client.records.change import ChangeState
@@ -213,7 +214,8 @@ class TaskRounds:
             reason = fit(f"has a conflict in {list_names(conflicts)}", REASON_BYTES_MAX) if conflicts else ""
             await attempt.update_change(ChangeState.WORKING, reason=reason, is_repair=is_repair or bool(conflicts))
             self._evicted_author = None
-            await run_agent(attempt, self._worktree)
+            async with self._repository.checker.agents.admit(partial(attempt.show_stage, TaskStage.WAITING_FOR_CHECK)):
+                await run_agent(attempt, self._worktree)
         self._worktree.clear_stale_manifests()
         self._state.finish_work(attempt.request, attempt.change.rejections)
         self._enter(RoundPhase.SUBMIT)
@@ -441,11 +443,7 @@ class TaskRounds:
                 problem = f"`{check.command}` fails: {last_line(check.output)}"
                 await self._record_return(ChangeState.CHECK_FAILED, problem, verdict, snapshot)
                 feedback = describe_refusal(check) if verdict.kind == "push refused" else describe_failure(check)
-                if verdict.may_be_overtaken:
-                    self._enter(RoundPhase.REPAIR, feedback)
-                    self._attempt.report(ProgressKind.CHECK_FAILED, self._back_with_agent)
-                else:
-                    await self._fail_round(feedback, problem)
+                await self._fail_round(feedback, problem)
 
     async def _record_return(
         self, state: ChangeState, reason: str, verdict: LandingVerdict, snapshot: Snapshot

@@ -450,6 +450,8 @@ async def _run_first_check(
         branch = LANDED if series.commits else repository.project.target
         text = _describe_start(series.check, branch, repository.project.directory, plan.agent_names)
         view.emit(ProgressEvent(ProgressKind.READY, text))
+        if limit := repository.checker.limits.describe():
+            view.emit(ProgressEvent(ProgressKind.PARALLEL_CHECKS, limit))
 
 
 def _describe_start(check: CheckResult, branch: str, directory: str, agent_names: Sequence[str]) -> str:

@@ -109,7 +109,7 @@ def _save(files: WorktreeDirectory, created: dict[str, list[str]], unignored: se
             if name.endswith("/"):
                 key = f"{name}*/" if "/" in path.removeprefix(name) else name
                 output.folders.setdefault(key, set()).add(_file_type(files.path / path))
-    temporary = _record_file(files).with_suffix(".new")
+    temporary = _record_file(files).with_suffix(f".new-{files.path.name}")  # checks can end at the same time
     temporary.write_text(json.dumps(msgspec.to_builtins(output)))  # `json` accepts paths that are not UTF-8
     temporary.replace(_record_file(files))
 

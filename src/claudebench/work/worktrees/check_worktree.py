@@ -36,10 +36,13 @@ async def check_commit(
     on_output: Callable[[bytes], None],
     progress: CheckProgress,
     abort_on: Collection[asyncio.Future[Any]] = (),
+    *,
+    start_line: asyncio.Barrier | None = None,
 ) -> CheckResult:
-    """Bring the check worktree to a commit, set it up if necessary, and run the check.
+    """Bring a check worktree to a commit, set it up if necessary, and run the check.
 
-    A setup or check that changes a tracked file has failed.
+    A setup or check that changes a tracked file has failed. Checks with the same `start_line` start together, however
+    long their setups take.
 
     Raises:
         CheckAborted: a future of `abort_on` was done before the check had ended. Only the check's command is aborted:
@@ -66,6 +69,7 @@ async def check_commit(
         if failure:
             return failure
     await asyncio.to_thread(caches.put_back)
+    await _wait_at(start_line)
 
     was_interrupted = files.record.is_interrupted
     files.save(is_interrupted=True)
@@ -93,6 +97,12 @@ async def try_setup(files: WorktreeDirectory, commit: str, on_output: Callable[[
     except SetupFailed as error:
         return error.result
     return CheckResult("unchecked")
+
+
+async def _wait_at(start_line: asyncio.Barrier | None) -> None:
+    if start_line:
+        with suppress(asyncio.BrokenBarrierError):  # the other check has ended in its setup
+            await start_line.wait()
 
 
 async def _run_unless_aborted(

@@ -2,7 +2,7 @@
 
 The next attempt at a task continues in its worktree. Another task with the same id, of another server or after a reset,
 gets a different worktree. `.git/claudebench-tasks/t-17.lock` is locked until all processes of an attempt have ended.
-The check has a worktree of its own, in which no agent runs.
+Checks have worktrees of their own, in which no agent runs: `check`, and on demand `check-2` and so on.
 """
 
 from __future__ import annotations
@@ -551,8 +551,7 @@ class Worktrees:
         self.sandbox_caches = SandboxCaches(self._worktrees_dir)
         self.check_path = self._worktrees_dir / "check"
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
-        self.check_progress = CheckProgress()
-        self.check_turn = asyncio.Lock()  # gives this process's series the check worktree in order of arrival
+        self.check_progress = CheckProgress()  # of the first check worktree
 
     @asynccontextmanager
     async def check_out(
@@ -597,16 +596,19 @@ class Worktrees:
         on_output: Callable[[bytes], None] = lambda _: None,
         *,
         abort_on: Collection[asyncio.Future[Any]] = (),
+        slot: int = 1,
+        start_line: asyncio.Barrier | None = None,
     ) -> CheckResult:
-        """Run the check on a commit, in the check worktree. This waits for other checks of the repository.
+        """Run the check on a commit, as `check_commit` does, once the check worktree with the number `slot` is free.
 
         Raises:
             CheckAborted: a future of `abort_on` was done before the check had ended.
         """
         if not self.project.check:
             return CheckResult("unchecked")
-        async with self.lock_check_worktree() as files:
-            return await check_commit(files, commit, on_output, self.check_progress, abort_on)
+        progress = self.check_progress if slot == 1 else CheckProgress()
+        async with self.lock_check_worktree(slot) as files:
+            return await check_commit(files, commit, on_output, progress, abort_on, start_line=start_line)
 
     async def run_trial(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
         """Do the same as `run_check`, but also run a setup that comes without a check."""
@@ -616,11 +618,12 @@ class Worktrees:
             return await try_setup(files, commit, self.check_progress.begin("setup", on_output))
 
     @asynccontextmanager
-    async def lock_check_worktree(self) -> AsyncIterator[WorktreeDirectory]:
-        """Yield the check worktree as the last check has left it."""
-        async with self._lock("check", branch="", created_at="") as files:
+    async def lock_check_worktree(self, slot: int = 1) -> AsyncIterator[WorktreeDirectory]:
+        """Yield a check worktree as its last check has left it."""
+        name = "check" if slot == 1 else f"check-{slot}"
+        async with self._lock(name, branch="", created_at="") as files:
             if not files:
-                raise GitError(f"{self.check_path} is needed for the check; move it away")
+                raise GitError(f"{self._worktrees_dir / name} is needed for the check; move it away")
             yield files
 
     def list_untrimmed(self) -> list[StoredWorktree]:

@@ -77,7 +77,6 @@ class Shop:
         self.path = checkout.top
         self.checks: list[str] = []  # the description of each check that has run
         self.checked_commits: list[str] = []
-        self.check_turn = asyncio.Lock()
         self.announcements: list[str] = []
         self.during_checks: list[Callable[[], object]] = []  # one action, which may be async, for each next check
         self.flaky_failures = 0  # this many of the next checks fail
@@ -112,7 +111,9 @@ class Shop:
         elif event.kind is not ProgressKind.CHECK_ENDED:
             self.announcements.append(f"{event.label}: {event.text}")
 
-    async def run_check(self, commit: str, *, abort_on: Collection[asyncio.Future[Any]] = ()) -> CheckResult:
+    async def run_check(
+        self, commit: str, *, abort_on: Collection[asyncio.Future[Any]] = (), **_options: object
+    ) -> CheckResult:
         """Check a commit by the rules at the top of this module."""
         self.checked_commits.append(commit)
         if self.during_checks:
@@ -295,7 +296,9 @@ class Team(NamedTuple):
 
 async def open_shop(path: Path, client: AsyncClient, remote: str = "") -> Shop:
     """Return another worker for a repository."""
-    return Shop(await open_checkout(path), Project(target="main", check="make test", remote=remote), client)
+    # One check at a time gives them a fixed order.
+    project = Project(target="main", check="make test", remote=remote, parallel_checks=1)
+    return Shop(await open_checkout(path), project, client)
 
 
 def _read_tree(repository: Repo, commit_id: str) -> Tree:

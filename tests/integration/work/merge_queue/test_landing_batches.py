@@ -29,10 +29,11 @@ async def test_batches_grow(shop: Shop) -> None:
 
 
 async def test_a_failed_batch_is_bisected(shop: Shop) -> None:
-    """Only the culprit returns, after it has failed in its batch and alone, and the next batch has half the size."""
+    """With one check at a time, it is halved. Only the culprit returns, and the next batch has half the size."""
     kinds = await shop.submit_for_kinds(*await shop.write_each("a", "b", "red", "d", "e", "f"))
     assert kinds == ["landed", "landed", "check failed", "landed", "landed", "landed"]
-    assert shop.checks[1:] == ["t-1 and t-2", "t-3", "t-4 and t-5", "t-6"]
+    assert shop.checks[1:3] == ["t-1 and t-2", "t-3"]
+    assert {"t-3 without newer work", "t-4", "t-5 and t-6"} <= set(shop.checks)
     assert shop.new_files() == ["a", "b", "d", "e", "f"]
 
 
@@ -40,7 +41,7 @@ async def test_batches_shrink_to_pairs(shop: Shop) -> None:
     """While all changes fail, each returns, and no batch has more than two."""
     kinds = await shop.submit_for_kinds(*await shop.write_each("needs-a", "needs-b", "needs-c", "needs-d"))
     assert set(kinds) == {"check failed"}
-    assert [check for check in shop.checks[1:] if " and " in check] == ["t-1 and t-2", "t-2 and t-3", "t-3 and t-4"]
+    assert [check for check in shop.checks[1:] if " and " in check] == ["t-1 and t-2", "t-3 and t-4"]
 
 
 async def test_a_cancelled_member(shop: Shop) -> None:
@@ -114,7 +115,7 @@ async def test_a_timeout_is_never_repeated(shop: Shop, situation: str) -> None:
 async def test_an_overtaken_change(shop: Shop) -> None:
     """A change that passes on its own base, but fails twice with newer work, is overtaken."""
     assert await shop.submit_for_kinds(*await shop.write_each("a", "excludes-a")) == ["landed", "overtaken"]
-    assert shop.checks == ["t-1 and t-2", "t-1", "t-2 without newer work", "t-2, second try"]
+    assert shop.checks[2:] == ["t-2 without newer work", "t-2, second try", "the landed work without t-2"]
 
 
 async def test_a_returned_tree_gets_new_tries(shop: Shop) -> None:

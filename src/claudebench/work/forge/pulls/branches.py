@@ -9,9 +9,10 @@ from claudebench.client.records.change import CheckResult
 from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PULL_SERIES_PREFIX, PullRequestState
 from claudebench.errors import Stale
 from claudebench.work.forge.api.model import ForgeError
+from claudebench.work.merge_queue.checker import CheckRequest, CheckRun
 from claudebench.work.merge_queue.checks import SeriesChecks
 from claudebench.work.merge_queue.history import read_merged_revisions
-from claudebench.work.merge_queue.plan import CheckedSeries, TargetFails, require_passing_target
+from claudebench.work.merge_queue.plan import CheckedSeries, TargetFails, decide_with_target, require_passing_target
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
 from claudebench.work.merge_queue.pull_branch.series import PullSeries
@@ -112,7 +113,7 @@ class PullRequestBranches:
         await refs.require_push_access(await repository.replayer.write_empty(target))
         checks = SeriesChecks(repository.checker)
         if trial:
-            await checks.record(trial.commit, trial.result)
+            await checks.record(trial.commit, CheckRun(trial.result))
         is_trusted = not await checks.needs_first_check(target, trial)
         return await require_passing_target(repository, checks, target, trusts_earlier_pass=is_trusted)
 
@@ -181,11 +182,12 @@ async def _judge(repository: Repository, series: PullSeries, trial: TrialMerge) 
         return verdict
     if trial.merged.conflicts:
         return verdict._replace(kind="conflict", conflicts=trial.merged.conflicts)
-    check = await series.checks.decide(trial.commit, f"{series.refs.branch} on {repository.target_name}")
+    request = CheckRequest(trial.commit, f"{series.refs.branch} on {repository.target_name}")
+    check = await decide_with_target(repository, series.checks, request, trial.target)
     if not check.has_failed:
         return verdict._replace(kind="passed", check=check)
     try:
-        await require_passing_target(repository, series.checks, trial.target)
+        await require_passing_target(repository, series.checks, trial.target, trusts_earlier_pass=True)
     except TargetFails:
         return verdict
     return verdict._replace(kind="check failed", check=repository.screener.mask(check))

@@ -15,6 +15,7 @@ import msgspec
 from claudebench.client.records.change import ChangeState, CheckResult
 from claudebench.client.records.pull_request import PullRequestRecord, branch_of
 from claudebench.errors import Stale
+from claudebench.work.merge_queue.checker import CheckRequest
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.merged import find_merged
 from claudebench.work.merge_queue.plan import require_passing_target
@@ -167,11 +168,15 @@ class PullSeries(Series):
         """Return True, because a moved target is no reason to push."""
         return True
 
-    async def recheck_base(self, view: SeriesView, task_id: str) -> bool:  # noqa: ARG002
-        """Return True unless the target alone fails. A revision must also repair the rest of its branch."""
+    def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:  # noqa: ARG002
+        """Return the target alone. A revision must also repair the rest of its branch."""
         assert isinstance(view, PullBranchView)
-        await require_passing_target(self._repository, self.checks, view.trial.target)
-        return True
+        return CheckRequest(view.trial.target, self._repository.target_name)
+
+    async def handle_failed_base(self, view: SeriesView) -> None:
+        """Raise `TargetFails`, unless the target has been repaired since."""
+        assert isinstance(view, PullBranchView)
+        await require_passing_target(self._repository, self.checks, view.trial.target, trusts_earlier_pass=True)
 
     async def read_removed(self, change: ChangeRecord) -> list[SeriesCommit]:
         """Return a change's work that came too late for its task's previous pull request."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -71,7 +72,8 @@ class Sandbox:
     @property
     def cache(self) -> Path:
         """The download cache. Code runs from it, so no agent can write the check's. Its content is hostile."""
-        return SandboxCaches(self.worktree.parent).folder / ("check" if self.worktree.name == "check" else "tasks")
+        is_for_check = re.fullmatch(r"check(-\d+)?", self.worktree.name)
+        return SandboxCaches(self.worktree.parent).folder / ("check" if is_for_check else "tasks")
 
     @property
     def token_paths(self) -> TokenPaths:

@@ -20,6 +20,7 @@ from claudebench.errors import SettingsError
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.checks import CheckedCommit
 from claudebench.work.merge_queue.landing import LandingSeries
+from claudebench.work.merge_queue.parallel_checks import CheckLimit, CheckLimits
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -65,6 +66,7 @@ class ProjectOptions(NamedTuple):
     may_repair: bool = False
     is_sandboxed: bool | None = None
     target: RemoteTarget | None = None
+    parallel_checks: int | None = None  # 0 asks for a new trial
 
 
 @dataclass(slots=True)
@@ -146,6 +148,8 @@ class ProjectChooser:
         self._project = self._saved or _new_project(checkout, options.target)
         if options.remote is not None:
             self._project = replace(self._project, remote=options.remote)
+        if options.parallel_checks is not None:
+            self._project = replace(self._project, parallel_checks=options.parallel_checks)
         if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
             self._project = replace(self._project, sandbox=options.is_sandboxed)
         self._repository = open_repository(Worktrees(checkout, self._project))
@@ -294,6 +298,8 @@ class ProjectChooser:
 
     def _create_choice(self, commands: ProjectCommands, trial: CheckedCommit | None = None) -> ProjectChoice:
         project = replace(self._project, **asdict(commands))
+        if self._options.parallel_checks == 0:
+            CheckLimits(self._repository.state_dir, project).save(CheckLimit())
         return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis, trial)
 
 

@@ -20,6 +20,7 @@ from claudebench.base.machine.project import Project, remember_sandbox
 from claudebench.errors import SettingsError
 from claudebench.testing import eventually
 from claudebench.work.git.command import Git, GitError
+from claudebench.work.merge_queue.checker import CheckRequest
 from claudebench.work.merge_queue.checks import SeriesChecks
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.repository import open_repository
@@ -350,10 +351,10 @@ async def test_processes_die_with_their_supervisor(shop: Path) -> None:
 async def test_a_failed_start_is_no_failed_check(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The queue pauses if bubblewrap fails, but not for a check that imitates it."""
     checker = await open_checker(shop, check="echo bwrap: no permission; kill -9 0")
-    assert (await checker.try_once("main", "")).has_failed
+    assert (await checker.try_once(CheckRequest("main", ""))).has_failed
     monkeypatch.setattr(bubblewrap, "ISOLATION", ("--broken",))
     with pytest.raises(MergeQueuePaused, match="the sandbox cannot start: bwrap"):
-        await checker.try_once("main", "")
+        await checker.try_once(CheckRequest("main", ""))
 
 
 async def test_a_switch_discards_what_was_built(shop: Path) -> None:
@@ -361,7 +362,7 @@ async def test_a_switch_discards_what_was_built(shop: Path) -> None:
     for sandbox in (True, False):
         checker = await open_checker(shop, sandbox=sandbox, check="mkdir target && touch target/CACHEDIR.TAG")
         assert not await checker.find_pass("main")
-        assert not (await checker.try_once("main", "")).has_failed
+        assert not (await checker.try_once(CheckRequest("main", ""))).has_failed
         async with task(shop, sandbox=sandbox) as worktree:
             assert await run(worktree, "mkdir node_modules; echo work >> a") == ""
     assert (worktree.path / "a").read_text() == "old\nwork\nwork\n"
@@ -372,11 +373,11 @@ async def test_an_earlier_process_stops_checking_outside(shop: Path) -> None:
     checker = await open_checker(shop, sandbox=False, check="true")
     remember_sandbox(shop, is_on=True)
     with pytest.raises(MergeQueuePaused, match="switched on"):
-        await checker.try_once("main", "")
+        await checker.try_once(CheckRequest("main", ""))
 
 
 async def test_tools_share_downloads_but_no_settings(shop: Path) -> None:
-    """The next task finds the downloads of Cargo, Gradle and Maven, but not their settings. The check finds neither."""
+    """The next task finds the downloads of Cargo, Gradle and Maven, but not their settings. No check finds either."""
     downloads = [".cargo/registry/x", ".gradle/caches/x", ".m2/repository/x"]
     search = "cd; find . -name x | cut -c3- | sort"
     async with task(shop) as worktree:
@@ -385,6 +386,7 @@ async def test_tools_share_downloads_but_no_settings(shop: Path) -> None:
         assert (await run(worktree, search)).split() == downloads
     worktrees = await open_worktrees(shop, check=search)
     assert (await worktrees.run_check("main")).output == ""
+    assert (await worktrees.run_check("main", slot=2)).output == ""
 
 
 async def test_a_custom_data_directory_is_hidden(shop: Path, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
