@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from claudebench.work.programs.budgets import WorkerBudgets
     from claudebench.work.programs.failure import RunFailure
     from claudebench.work.programs.pool import ProgramPool
-    from claudebench.work.programs.program import Program
+    from claudebench.work.programs.program import Launch, Program
 
 END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
 CUT = "[ClaudeBench: the output is too long; the rest is not stored]"
@@ -162,6 +162,19 @@ class EarlyStop:
     def close(self) -> None:
         """Record that the program has ended."""
         self._has_ended = True
+
+
+@dataclass(slots=True)
+class ProgramRun:
+    """One run of a program. Its `ending` fills while it runs."""
+
+    job: Job
+    program: Program
+    assignment: Assignment
+    stop: EarlyStop
+    ending: Ending = field(default_factory=Ending)
+    began_s: float = field(default_factory=monotonic)
+    is_timed_out: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -286,82 +299,89 @@ class ProgramRunner:
         """
         if self.budgets:
             await self.budgets.require(job)
-        command, stdin, variables = program.launch(assignment)
+        launch = program.launch(assignment)
         needs_report = assignment.needs_report and bool(program.agent)
         ends_at_report = needs_report and program.ends_at_report
         await self.server.agent.begin_run(job.id, job.epoch, needs_report=needs_report, ends_at_report=ends_at_report)
-        ending = Ending()
-        began_s = monotonic()
+        run = ProgramRun(job, program, assignment, EarlyStop(self.timeout_s))
+        await self._execute(run, launch, environment, kept_open)
+        return await self._conclude(run)
+
+    async def _execute(
+        self, run: ProgramRun, launch: Launch, environment: Mapping[str, str], kept_open: Sequence[int]
+    ) -> None:
+        """Start the program, and wait until it has ended or is stopped."""
+        job = run.job
+        command, stdin, variables = launch
         if not find_program(command[0]):
             raise ProgramNotStarted(job, f"the program {command[0]!r} was not found")
-        stop = EarlyStop(self.timeout_s)
-        output = ProgramOutput(job, self.emit, partial(self._read_line, program, assignment, ending, stop))
+        output = ProgramOutput(job, self.emit, partial(self._read_line, run))
         watchers: list[asyncio.Task[None]] = []
-        is_timed_out = False
         try:
-            async with _surroundings(program, assignment, command[0], environment) as (inherited, mount_options):
-                env = await self._replace_token(job, program, assignment, {**inherited, **self.variables, **variables})
-                env |= _task_variables(job)
-                watchers = self._start_watchers(job, program, ending, stop, began_s)
-                async with stop.limit:
-                    ending.code = await run_program(
+            async with _surroundings(run.program, run.assignment, command[0], environment) as (inherited, mounts):
+                env = {**inherited, **self.variables, **variables}
+                env = await self._replace_token(job, run.program, run.assignment, env)
+                watchers = self._start_watchers(run)
+                async with run.stop.limit:
+                    run.ending.code = await run_program(
                         command,
                         stdin=stdin,
                         on_output=output.add,
-                        cwd=assignment.directory,
-                        env=env,
+                        cwd=run.assignment.directory,
+                        env=env | _task_variables(job),
                         kept_open=kept_open,
-                        mount_options=mount_options,
+                        mount_options=mounts,
                     )
         except TimeoutError:  # a budget also stops the program by expiring the limit
-            is_timed_out = not stop.is_requested and not ending.is_over_budget
+            run.is_timed_out = not run.stop.is_requested and not run.ending.is_over_budget
         except OSError as error:
             if error.errno == errno.E2BIG:
                 raise FailTask("the text is too long for an argument; let the program read it from stdin") from None
             raise ProgramNotStarted(job, f"{command[0]} cannot be started: {error.strerror}") from None
         finally:
-            stop.close()
+            run.stop.close()
             for watcher in watchers:
                 watcher.cancel()
             output.finish()
-        if stop.is_requested:  # what the agent prints about being stopped is not the cause
-            ending.failure = stop.failure
-        ending.output = str(output)
-        ending.seconds = monotonic() - began_s
-        program.finish(ending, assignment)
-        await self._read_report(job, program, ending)
-        was_cut_off = is_timed_out or ending.code or ending.is_over_budget
+        run.ending.output = str(output)
+
+    async def _conclude(self, run: ProgramRun) -> Ending:
+        """Complete the ending of a program that no longer runs, with its report."""
+        ending = run.ending
+        if run.stop.is_requested:  # what the agent prints about being stopped is not the cause
+            ending.failure = run.stop.failure
+        ending.seconds = monotonic() - run.began_s
+        run.program.finish(ending, run.assignment)
+        await self._read_report(run.job, run.program, ending)
+        was_cut_off = run.is_timed_out or ending.code or ending.is_over_budget
         if was_cut_off and ending.activity.open_calls and ending.report.outcome in {"completed", "split"}:
             ending.report.outcome = None  # a call behind the report may have left a file half written
-        if is_timed_out and not (program.choice and ending.report.outcome):
+        if run.is_timed_out and not (run.program.choice and ending.report.outcome):
             raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True)
         return ending
 
-    def _read_line(
-        self, program: Program, assignment: Assignment, ending: Ending, stop: EarlyStop, line: str
-    ) -> list[OutputText]:
-        """Translate a line as `Program.read` does, and act on the facts that it has added to `ending`."""
+    def _read_line(self, run: ProgramRun, line: str) -> list[OutputText]:
+        """Translate a line as `Program.read` does, and act on the facts that it has added to the run's ending."""
+        ending = run.ending
         known_conversation = ending.conversation
         had_answered = ending.activity.has_answered
-        pieces = program.read(line, ending)
-        if assignment.on_conversation and ending.conversation != known_conversation:
-            assignment.on_conversation(ending.conversation)
+        pieces = run.program.read(line, ending)
+        if run.assignment.on_conversation and ending.conversation != known_conversation:
+            run.assignment.on_conversation(ending.conversation)
         if ending.activity.has_answered and not had_answered:
-            self.pool.record_answer(program)
+            self.pool.record_answer(run.program)
         if ending.has_stopped or ending.failure_kind in _STOPPING_FAILURES:
-            stop.request(ending.failure)
+            run.stop.request(ending.failure)
         return pieces
 
-    def _start_watchers(
-        self, job: Job, program: Program, ending: Ending, stop: EarlyStop, began_s: float
-    ) -> list[asyncio.Task[None]]:
+    def _start_watchers(self, run: ProgramRun) -> list[asyncio.Task[None]]:
         """Start the tasks that stop a program if it has used up a budget, stays silent, or outlives its report."""
         watchers = []
         if self.budgets:
-            watchers.append(asyncio.create_task(self.budgets.watch(job, ending, stop.limit)))
-        if program.reports_activity:
-            watchers.append(asyncio.create_task(self._stop_if_silent(job, ending, stop, began_s)))
-            watchers.append(asyncio.create_task(self._stop_after_report(job, ending, stop)))
+            watchers.append(asyncio.create_task(self.budgets.watch(run.job, run.ending, run.stop.limit)))
+        if run.program.reports_activity:
+            watchers.append(asyncio.create_task(self._stop_if_silent(run.job, run.ending, run.stop, run.began_s)))
+            watchers.append(asyncio.create_task(self._stop_after_report(run.job, run.ending, run.stop)))
         return watchers
 
     async def _stop_after_report(self, job: Job, ending: Ending, stop: EarlyStop) -> None:
