@@ -6,14 +6,16 @@ The user's choices are in `projects.toml`, beside the user's settings, where the
 from __future__ import annotations
 
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 import tomli
 
+from claudebench.base.machine.clone_id import read_clone_id
 from claudebench.base.machine.file_locks import open_locked
+from claudebench.base.machine.repository import find_git_directory
 from claudebench.base.machine.spelling import stored_path
-from claudebench.base.machine.workspace import names_file
+from claudebench.base.machine.workspace import change_names, find_workspace, names_file, read_names
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -63,6 +65,13 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
     team_digest: str = ""
 
 
+def describe_missing_target(name: str) -> str:
+    """Return the message for a target, such as `main` or `origin/main`, that does not exist."""
+    return (
+        f"The target branch {name} does not exist. Create it, or choose another one: claudebench work --target BRANCH"
+    )
+
+
 def projects_file() -> Path:
     """Return the path of `projects.toml`, which has a table for each main checkout."""
     return names_file().with_name("projects.toml")
@@ -101,9 +110,33 @@ def remember_sandbox(main_checkout: Path, *, is_on: bool) -> None:
         table["sandbox"] = is_on
 
 
+def follow_move(main_checkout: Path) -> None:
+    """Give a repository whose folder was renamed or moved the table of its former path. Raises `SettingsError`."""
+    find_workspace(main_checkout)  # this notices the move
+    clone_id = read_clone_id(find_git_directory(str(main_checkout)))
+    known = read_names().clones.get(clone_id)
+    path = stored_path(str(main_checkout))
+    if not known or not known.moved_from or known.path != path:
+        return
+    with _editing_file(main_checkout) as tables:
+        if known.moved_from in tables and known.moved_from != path:
+            tables[path] = tables[known.moved_from].unwrap()
+            if not find_git_directory(known.moved_from):  # otherwise another clone may be using it
+                del tables[known.moved_from]
+    with change_names() as names:
+        names.clones[clone_id] = known._replace(moved_from="")
+
+
 @contextmanager
 def _editing_table(main_checkout: Path) -> Iterator[MutableMapping[str, object]]:
-    """Yield a repository's table, and save it after the block. The rest of the file stays, with its comments."""
+    """Yield a repository's table, and save it after the block."""
+    with _editing_file(main_checkout) as tables:
+        yield tables.setdefault(stored_path(str(main_checkout)), {})
+
+
+@contextmanager
+def _editing_file(main_checkout: Path) -> Iterator[MutableMapping[str, Any]]:
+    """Yield all tables, and save them after the block. What is not edited stays, with its comments."""
     import tomlkit  # noqa: PLC0415 - slow to import
 
     path = projects_file().resolve()  # it may be a link into a repository of dotfiles
@@ -112,7 +145,7 @@ def _editing_table(main_checkout: Path) -> Iterator[MutableMapping[str, object]]
         with open_locked(projects_file().with_suffix(".lock")):
             load(main_checkout)  # refuses a damaged file
             document = tomlkit.parse(path.read_text(encoding="utf-8") if path.exists() else "")
-            yield document.setdefault(stored_path(str(main_checkout)), {})
+            yield document
             temporary = path.with_suffix(".new")
             temporary.write_text(document.as_string(), encoding="utf-8")
             temporary.replace(path)

@@ -44,6 +44,7 @@ class FoundRepository(NamedTuple):
         root: the top directory of this worktree, '' for a directory that has only a project file.
         project_file: the path of `claudebench.toml`, '' if there is none.
         address: the host and path of its origin as its URL has them, '' without an origin.
+        git_directory: the directory that its worktrees share, '' for a directory that has only a project file.
     """
 
     identity: str
@@ -51,6 +52,7 @@ class FoundRepository(NamedTuple):
     root: str
     project_file: str
     address: str = ""
+    git_directory: str = ""
 
     @property
     def id(self) -> str:
@@ -87,7 +89,7 @@ def _search_upwards(path: str) -> FoundRepository | None:
             address = _read_origin(git_directory)
             # Clones of one origin share an identity. Without an origin, the local path identifies the repository.
             identity = _canonical_address(address) or main_directory
-            return FoundRepository(identity, main_directory, root=folder, project_file=project_file, address=address)
+            return FoundRepository(identity, main_directory, folder, project_file, address, git_directory)
     if not project_file:
         return None
     folder = os.path.dirname(project_file)

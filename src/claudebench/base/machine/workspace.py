@@ -1,7 +1,8 @@
 """Finds a directory's workspace, which is determined by its Git repository.
 
 The name is the one that the user chose, else it consists of the repository's name and a hash of its `origin` URL, or of
-its path if it has none. Worktrees and all clones of one origin share one workspace.
+its path if it has none. Worktrees and all clones of one origin share one workspace. A folder that is renamed or moved
+keeps its workspace, because its clone id is no longer at the recorded path. A copy gets an id of its own.
 
 A name in `claudebench.toml` is only a suggestion until the user confirms it with `join_workspace`. Even a name that is
 unknown on this machine can have tasks on a server, or get some later. The user's `workspaces.json` records the choices.
@@ -21,6 +22,7 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import IO, TYPE_CHECKING, NamedTuple
 
+from claudebench.base.machine.clone_id import assign_clone_id, may_assign_clone_id, read_clone_id
 from claudebench.base.machine.file_locks import try_to_lock
 from claudebench.base.machine.repository import SMALL_FILE_BYTES, FoundRepository, find_repository, read_start
 from claudebench.errors import Conflict, SettingsError
@@ -42,21 +44,36 @@ EXACT = "."
 """A suffix for a workspace name in a URL. It stops the server from expanding the name as an abbreviation."""
 
 
+class KnownClone(NamedTuple):
+    """Where a clone was last seen, and its workspace there.
+
+    `moved_from` is its earlier path, until its table in `projects.toml` has followed.
+    """
+
+    path: str
+    git_directory: str
+    workspace: str
+    moved_from: str = ""
+
+
 class SavedWorkspaceNames(NamedTuple):
     """The content of `workspaces.json`. It refers to repositories and directories by `FoundRepository.id`."""
 
     owners: dict[str, str]  # name -> the first repository that used it
     joined: dict[str, str]  # repository, or a suggestion in its subdirectory -> the name that the user chose
     latest: dict[str, str]  # main directory -> its last known name, used to report a change to the user
+    clones: dict[str, KnownClone]  # by clone id
 
 
 def read_names() -> SavedWorkspaceNames:
     """Return the saved names, or none if the file is missing or damaged."""
     try:
         content = json.loads(names_file().read_text(encoding="utf-8"))
-        return SavedWorkspaceNames(dict(content["owners"]), dict(content["joined"]), dict(content.get("latest", ())))
+        owners = dict(content["owners"])
+        clones = {clone_id: KnownClone(*fields) for clone_id, fields in dict(content.get("clones", ())).items()}
+        return SavedWorkspaceNames(owners, dict(content["joined"]), dict(content.get("latest", ())), clones)
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
-        return SavedWorkspaceNames(owners={}, joined={}, latest={})
+        return SavedWorkspaceNames(owners={}, joined={}, latest={}, clones={})
 
 
 @contextmanager
@@ -158,17 +175,22 @@ def find_workspace(directory: Path | str) -> str:
 def find_workspace_and_notes(directory: Path | str) -> WorkspaceChoice:
     """Return the workspace of a directory like `find_workspace`, with notes about what was ignored.
 
-    If the repository has a new `origin` and therefore a new workspace, the next call returns a note about it.
+    If a new `origin` or a copy has given the repository another workspace, the next call returns a note about it.
     """
     repository = find_repository(directory)
     if repository is None:
         return WorkspaceChoice(name="")
+    with suppress(OSError):  # here and below: the repository or the user's settings may be read-only
+        _separate_copy(repository)
     name, notes = _choose_workspace(repository)
     previous_name = _record_name_change(repository, name)
+    with suppress(OSError):
+        _remember_clone(repository)
     if not previous_name:
         return WorkspaceChoice(name, notes)
+    cause = "the origin" if repository.address else "the folder or the origin"
     note = (
-        f"the origin of this repository has changed, so its workspace is {name}; to continue with its earlier tasks: "
+        f"{cause} of this repository has changed, so its workspace is {name}; to continue with its earlier tasks: "
         f"claudebench init --workspace {previous_name}"
     )
     return WorkspaceChoice(name, (*notes, note))
@@ -220,6 +242,10 @@ def _choose_workspace(repository: FoundRepository) -> WorkspaceChoice:
     if not wanted and not repository.root:
         return WorkspaceChoice(name="", notes=notes)
     names = read_names()
+    with suppress(OSError):
+        if _find_move(repository, names):
+            with change_names() as names:
+                _follow_move(repository, names)
     if _suggestion_id(repository, wanted) in names.joined:
         return WorkspaceChoice(wanted, notes)
     # A repository may be saved under its canonical address, its origin's address as written, or its directory.
@@ -278,6 +304,73 @@ def _record_name_change(repository: FoundRepository, name: str) -> str:
         was_joined = name in (names.joined.get(repository.id), names.joined.get(directory_id))
         return "" if previous_name == name or was_joined else previous_name
     return ""
+
+
+def _remember_clone(repository: FoundRepository) -> None:
+    """Record a clone's place and workspace, so that it is recognised after a move."""
+    git_directory = repository.git_directory
+    if not may_assign_clone_id(git_directory):
+        return
+    clone_id = assign_clone_id(git_directory)
+    names = read_names()
+    known = names.clones.get(clone_id)
+    workspace = names.latest.get(repository.without_origin.id, "")
+    if known and (known.workspace == workspace or known.git_directory != git_directory):
+        return
+    with change_names() as names:
+        known = names.clones.get(clone_id) or KnownClone(repository.path, git_directory, workspace)
+        names.clones[clone_id] = known._replace(workspace=workspace)
+
+
+def _separate_copy(repository: FoundRepository) -> None:
+    """Give a copy of a folder its own clone id. The user then gets a note about the original's workspace."""
+    clone_id = read_clone_id(repository.git_directory)
+    known = read_names().clones.get(clone_id)
+    if not known or read_clone_id(known.git_directory) != clone_id:
+        return
+    is_original = os.path.samefile(known.git_directory, repository.git_directory)  # a mount gives it a second path
+    if is_original or not may_assign_clone_id(repository.git_directory):
+        return
+    with change_names() as names:
+        assign_clone_id(repository.git_directory, replacing=clone_id)
+        if known.workspace and not repository.address:
+            names.latest.setdefault(repository.without_origin.id, known.workspace)
+
+
+def _find_move(repository: FoundRepository, names: SavedWorkspaceNames) -> KnownClone | None:
+    """Return the record of a clone that is no longer at its recorded place."""
+    clone_id = read_clone_id(repository.git_directory)
+    known = names.clones.get(clone_id)
+    if not known or known.git_directory == repository.git_directory:
+        return None
+    return None if read_clone_id(known.git_directory) == clone_id else known
+
+
+def _follow_move(repository: FoundRepository, names: SavedWorkspaceNames) -> None:
+    """Give a moved clone the names that were saved for its former path."""
+    known = _find_move(repository, names)
+    if not known:  # another process was faster
+        return
+    former_id = repository._replace(identity=known.path).id
+    directory_id = repository.without_origin.id
+    successor = names.clones.get(read_clone_id(known.git_directory))
+    if successor and successor.git_directory != known.git_directory:  # it has moved too, and has not been used there
+        successor = None
+    if not successor:
+        for name, owner in names.owners.items():
+            if owner == former_id:
+                names.owners[name] = directory_id
+        for table in (names.joined, names.latest):
+            for key in [key for key in table if key.startswith(former_id)]:
+                table[directory_id + key.removeprefix(former_id)] = table.pop(key)
+    if known.workspace and not repository.address:
+        names.latest[directory_id] = known.workspace
+        # If a new repository at the former path already uses the workspace, the user decides whether both do.
+        if not successor or successor.workspace != known.workspace:
+            names.joined[directory_id] = known.workspace
+    names.clones[read_clone_id(repository.git_directory)] = KnownClone(
+        repository.path, repository.git_directory, known.workspace, moved_from=known.moved_from or known.path
+    )
 
 
 def _read_project_file(path: str) -> tuple[str, tuple[str, ...]]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shutil
 import subprocess
 import sys
 from hashlib import sha256
@@ -364,3 +365,45 @@ def test_an_ambiguous_url_names_no_other_origin(tmp_path: Path, url: str) -> Non
     evil = create_repository(tmp_path / "evil", url)
 
     assert find_workspace(evil) != find_workspace(bank)
+
+
+@pytest.mark.parametrize("joined", ["", "team"])
+def test_a_moved_folder_keeps_its_workspace(tmp_path: Path, joined: str) -> None:
+    """The workspace follows each move, also for hooks, and a new repository at the former path gets another one."""
+    shop = create_repository(tmp_path / "shop")
+    if joined:
+        join_workspace(shop, joined)
+    name = find_workspace_and_notes(shop).name
+
+    store = shop.rename(tmp_path / "store")
+    assert find_workspace(store) == name
+    assert find_workspace_and_notes(create_repository(shop)).name != name
+    assert find_workspace_and_notes(store.rename(tmp_path / "market")) == WorkspaceChoice(name)
+
+
+def test_folders_that_swap_their_names_keep_their_workspaces(tmp_path: Path) -> None:
+    """Neither of two repositories gets the other's tasks."""
+    first = create_repository(tmp_path / "first")
+    second = create_repository(tmp_path / "second")
+    names = [find_workspace_and_notes(folder).name for folder in (first, second)]
+
+    first.rename(tmp_path / "aside")
+    second.rename(first)
+    (tmp_path / "aside").rename(second)
+    assert [find_workspace_and_notes(folder).name for folder in (first, second)] == names[::-1]
+
+
+def test_a_workspace_that_is_in_use_is_only_offered(tmp_path: Path) -> None:
+    """A copy, and a moved folder whose former path has been used since, get their own workspace and a note."""
+    shop = create_repository(tmp_path / "shop")
+    name = find_workspace_and_notes(shop).name
+    copy = shutil.copytree(shop, tmp_path / "copy")
+    copied = find_workspace_and_notes(copy)
+
+    store = shop.rename(tmp_path / "store")
+    assert find_workspace_and_notes(create_repository(shop)).name == name
+    for choice in (copied, find_workspace_and_notes(store)):
+        assert choice.name != name
+        assert f"claudebench init --workspace {name}" in choice.notes[0]
+    shutil.rmtree(shop)
+    assert find_workspace(copy) == copied.name
