@@ -29,6 +29,7 @@ from claudebench.client.worker.job import FailTask
 from claudebench.client.worker.outcome import log
 from claudebench.errors import Conflict, SettingsError, count_noun
 from claudebench.work.git.command import GitError
+from claudebench.work.git.failures import explain_failure
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import WorkerMetadata, is_taken_over, list_names, quote_output, read_metadata
 from claudebench.work.presets.unattended import resume_interactively
@@ -251,7 +252,7 @@ def take_over(client: TerminalClient, task_id: str, *, shell: bool, submit: bool
         output.print_note(quote_output(problem, error.output))
         return 1
     except (MergeQueuePaused, GitError, FailTask) as error:
-        raise Conflict(str(error)) from None
+        raise Conflict(explain_failure(error)) from None
 
 
 def hand_back(client: TerminalClient, task_id: str, note: str) -> None:

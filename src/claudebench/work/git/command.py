@@ -30,11 +30,18 @@ ERROR_BYTES_MAX = 4_000
 
 
 class GitError(Exception):
-    """A git command failed. The message is one line; `output` has more of what git printed."""
+    """A git command failed. The message is one line; `output` has more of what git printed.
 
-    def __init__(self, message: str, output: str = "") -> None:
+    `directory` is the checkout, or None if the message is our own. `explain_failure` adds the user's next step.
+    """
+
+    def __init__(
+        self, message: str, output: str = "", directory: Path | None = None, *, was_killed: bool = False
+    ) -> None:
         super().__init__(message)
         self.output = output
+        self.directory = directory
+        self.was_killed = was_killed
 
 
 class ChangedEntry(NamedTuple):
@@ -58,6 +65,7 @@ class Git:
 
     `locks` are descriptors of locked files. Git inherits them, so the locks last until git ends, even if the worker
     dies. With `must_finish`, a cancelled call waits for git instead of stopping it. `timeout_s` limits each `run`.
+    `checkout` is where the cause of an error is looked for, if `directory` is a worktree that an agent can change.
     """
 
     directory: Path
@@ -65,6 +73,7 @@ class Git:
     locks: tuple[int, ...] = ()
     must_finish: bool = False
     timeout_s: float | None = None
+    checkout: Path | None = None
 
     async def run(
         self,
@@ -101,6 +110,8 @@ class Git:
             raise GitError(
                 f"git {arguments[0]} failed: {_summarise_errors(errors)}",
                 errors[-ERROR_BYTES_MAX:].decode(errors="replace"),
+                self.checkout or self.directory,
+                was_killed=(process.returncode or 0) < 0,
             )
         return os.fsdecode(output).removesuffix("\n")
 

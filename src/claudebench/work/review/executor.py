@@ -17,6 +17,7 @@ from claudebench.client.typed_calls import with_timeout
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import TEMPORARY_ERRORS, ClaudeBenchError, Conflict, Stale
 from claudebench.work.git.command import GitError
+from claudebench.work.git.failures import explain_failure
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.target import TargetMerger
 from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, excerpt_output, fit, list_names, quote_output
@@ -132,9 +133,8 @@ class DecisionExecutor:
             except TEMPORARY_ERRORS:
                 self._needs_retry = True
             except Exception as error:  # noqa: BLE001 - later decisions still need an executor
-                self._emit(
-                    ProgressEvent(ProgressKind.REVIEW, f"the changes under review could not be updated: {error}")
-                )
+                text = f"the changes under review could not be updated: {explain_failure(error)}"
+                self._emit(ProgressEvent(ProgressKind.REVIEW, text))
             if not self._is_due.is_set():
                 self._is_idle.set()
 
@@ -267,7 +267,9 @@ async def reword_or_explain(repository: Repository, landing: LandingSeries, chan
 
 def _describe_failure(repository: Repository, error: Exception) -> str:
     mask = repository.screener.mask
-    reason = fit(mask(error.message if isinstance(error, ClaudeBenchError) else str(error)), REASON_BYTES_MAX)
+    reason = fit(
+        mask(error.message if isinstance(error, ClaudeBenchError) else explain_failure(error)), REASON_BYTES_MAX
+    )
     output = error.check.output if isinstance(error, MergeQueuePaused) and error.check else ""
     return quote_output(reason, fit(excerpt_output(mask(output)), SHORT_BYTES_MAX, keep_end=True))
 

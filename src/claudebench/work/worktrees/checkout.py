@@ -11,8 +11,10 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from claudebench.base.machine.git import environment
+from claudebench.base.machine.repository import find_repository
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import Git, GitError
+from claudebench.work.git.failures import explain_failure
 from claudebench.work.git.links import passes_committed_link
 
 GIT_VERSION_MIN = (2, 38)  # for `merge-tree --write-tree`
@@ -146,8 +148,11 @@ async def open_checkout(directory: Path) -> Checkout:
     except FileNotFoundError:
         raise SettingsError("worktrees need git; install it") from None
     except GitError as error:
+        repository = find_repository(directory)
+        if repository and repository.root:
+            raise SettingsError(explain_failure(error)) from None
         raise SettingsError(
-            f"worktrees need a checkout of a Git repository, and {directory} is not in one ({error})"
+            f"worktrees need a checkout of a Git repository, and {directory} is not in one; change to one"
         ) from None
     git = Git(Path(top))
     if not await git.resolve("HEAD"):

@@ -178,7 +178,7 @@ class WorktreeTools(NamedTuple):
 
 def plan_tools(checkout: Checkout, worktree: Path) -> WorktreeTools:
     """Return where a worktree's programs install and find their tools. Nothing is created."""
-    folder = _git_dir_of(checkout, worktree) / "tools"
+    folder = git_dir_of(checkout, worktree) / "tools"
     environment = isolate_tools(checkout.environment_for(worktree), checkout, worktree, folder)
     overlay = plan_overlay(environment.get("PATH", ""), folder)
     if overlay:
@@ -186,7 +186,8 @@ def plan_tools(checkout: Checkout, worktree: Path) -> WorktreeTools:
     return WorktreeTools(folder, environment, overlay)
 
 
-def _git_dir_of(checkout: Checkout, worktree: Path) -> Path:
+def git_dir_of(checkout: Checkout, worktree: Path) -> Path:
+    """Return the folder in which git keeps a worktree's index and HEAD."""
     return checkout.common_dir / "worktrees" / f"claudebench-{worktree.name}"
 
 
@@ -202,14 +203,13 @@ class WorktreeDirectory:
         self.lock = lock
         self.record = record
         self.project = project
-        self.git_dir = _git_dir_of(checkout, path)
+        self.git_dir = git_dir_of(checkout, path)
         # Keeps the base from garbage collection after the landing branch was rewritten.
         self._base_ref = f"refs/claudebench/bases/{path.name}"
         settings = (*GIT_SETTINGS, *checkout.filters)
         timeout_s = SANDBOXED_GIT_TIMEOUT_S if project.sandbox else None
-        self.git = Git(
-            path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,), timeout_s=timeout_s
-        )
+        options = (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings)
+        self.git = Git(path, options, (lock,), timeout_s=timeout_s, checkout=checkout.top)
         self.tools_dir, self.environment, self._overlay = plan_tools(checkout, path)
         self.environment["PORT"] = str(record.port)
         self.sandbox: Sandbox | None = None
