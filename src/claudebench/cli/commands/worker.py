@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -13,9 +14,10 @@ from claudebench.base.machine.build import RESTART
 from claudebench.base.machine.forge_tokens import withhold_tokens
 from claudebench.base.machine.lock_file import describe_old_server
 from claudebench.base.machine.membership import find_membership
+from claudebench.base.machine.project import follow_move
 from claudebench.base.settings import load
 from claudebench.cli import output
-from claudebench.cli.caller import require_user, worktree_prefix
+from claudebench.cli.caller import current_workspace, require_user, worktree_prefix
 from claudebench.cli.client import connect, find_user_token
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
@@ -23,6 +25,8 @@ from claudebench.cli.screen.project_dialogue import TerminalDialogue
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
+from claudebench.work.git.command import GitError
+from claudebench.work.git.failures import explain_failure
 from claudebench.work.presets.unattended import (
     describe_accounts,
     find_programs,
@@ -40,12 +44,13 @@ from claudebench.work.runner.project.sandbox_choice import (
     describe_sandbox,
     is_sandbox_chosen,
 )
+from claudebench.work.runner.project.target_change import require_target_name
 from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from claudebench.work.programs.program import Program
     from claudebench.work.runner.forge_plan import ForgePlan
@@ -69,6 +74,7 @@ class WorkerOptions(NamedTuple):
     check: str | None = None
     parallel_checks: int | None = None
     remote: str | None = None
+    target: str | None = None
     budget: str | None = None
     repair: str | None = None
     from_: str = ""
@@ -100,6 +106,17 @@ def _parse_parallel_checks(_context: click.Context, _option: click.Parameter, va
     return int(value)
 
 
+@contextmanager
+def _explaining_failures() -> Iterator[None]:
+    """Add the user's next step to an error of git or of the system."""
+    try:
+        yield
+    except BrokenPipeError:  # the reader of the output has ended, which is no failure
+        raise
+    except (GitError, OSError) as error:
+        raise SettingsError(explain_failure(error)) from None
+
+
 @click.command(context_settings={"allow_interspersed_args": False}, epilog=example("claudebench work --agents 3"))
 @click.argument(
     "command",
@@ -125,6 +142,11 @@ def _parse_parallel_checks(_context: click.Context, _option: click.Parameter, va
     "--sandbox/--no-sandbox",
     default=None,
     help="Whether the setup, the agents and the check can change only their worktree (Linux). It is remembered.",
+)
+@click.option(
+    "--target",
+    metavar="BRANCH",
+    help="Branch for which the work is meant [default: yours at the first run]. It is remembered.",
 )
 @click.option("--remote", metavar="NAME", help="Git remote on which several machines land work. It is remembered.")
 @click.option(
@@ -162,6 +184,7 @@ def _parse_parallel_checks(_context: click.Context, _option: click.Parameter, va
 @from_option
 @server_options
 @json_option
+@_explaining_failures()
 def work(
     command: tuple[str, ...],
     names: tuple[str, ...],
@@ -182,7 +205,7 @@ def work(
     if uses_forge:
         withhold_tokens()
     programs = _choose_programs(command, names)
-    checkout = asyncio.run(open_checkout(Path.cwd()))
+    checkout = _open_checkout(worker_options)
     _show_accounts(programs, worker_options)
     forge = _plan_forge(checkout, worker_options, _read_user_token(url, token_file)) if uses_forge else None
     worker_options = worker_options._replace(sandbox=_choose_sandbox(checkout, worker_options))
@@ -258,6 +281,16 @@ def worker(
     return _start(client, plan, json=worker_options.json)
 
 
+def _open_checkout(options: WorkerOptions) -> Checkout:
+    """Return the working directory's checkout. If its folder has moved, its settings follow."""
+    checkout = asyncio.run(open_checkout(Path.cwd()))
+    if options.target is not None:
+        asyncio.run(require_target_name(checkout.git, options.target))
+    current_workspace()  # a copy of a folder gets its own clone id here, before the merge queue reads it
+    follow_move(checkout.main)
+    return checkout
+
+
 def _uses_forge(options: WorkerOptions) -> bool:
     if options.max_pull_requests and not options.pull_requests:
         raise click.UsageError("--max-pull-requests needs --pull-requests.")
@@ -282,7 +315,7 @@ def _plan_forge(checkout: Checkout, options: WorkerOptions, user_token: str) -> 
     from claudebench.work.runner.forge_plan import ForgeOptions, plan_forge
 
     open_max = options.max_pull_requests or OPEN_PULL_REQUESTS_MAX
-    forge_options = ForgeOptions(options.issues, options.pull_requests, open_max, options.remote)
+    forge_options = ForgeOptions(options.issues, options.pull_requests, open_max, options.remote, options.target)
     plan = asyncio.run(plan_forge(checkout, forge_options, user_token))
     if plan.target:
         text = f"pull requests go to {plan.target.branch} in {plan.repository.url}"
@@ -380,8 +413,9 @@ def _choose_project(
             options.remote,
             may_repair=options.repair is not None,
             is_sandboxed=options.sandbox,
-            target=forge.target if forge else None,
             parallel_checks=options.parallel_checks,
+            target=options.target,
+            pull_target=forge.target if forge else None,
         ),
         client=client,
         programs=programs,

@@ -23,8 +23,9 @@ from claudebench.client.worker.job import to_utf8
 from claudebench.errors import Conflict, SettingsError
 from claudebench.work.commit_message import read_draft
 from claudebench.work.git.command import GitError
+from claudebench.work.git.failures import explain_failure
 from claudebench.work.merge_queue.landing import LandingSeries
-from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld
+from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld, TargetMissing
 from claudebench.work.model import list_names
 from claudebench.work.programs.sandbox.server_check import require_closed_server
 from claudebench.work.progress import ProgressEvent, ProgressKind
@@ -208,10 +209,13 @@ class TerminalReview:
             return self.read_series(), ""
         except SeriesTooOld:  # the server has no records of its changes, so they would be hidden
             raise
+        except TargetMissing as error:
+            output.print_note(f"claudebench: {error}")  # also if no change waits
+            return None, ""
         except SettingsError as error:
             return None, error.message
         except (MergeQueuePaused, OSError) as error:
-            return None, str(error)
+            return None, explain_failure(error)
 
     def _print(self, result: object, lines: Iterator[str]) -> None:
         if self._json:
@@ -227,8 +231,10 @@ def open_review(client: TerminalClient, *, json: bool) -> Iterator[TerminalRevie
     try:
         with asyncio.Runner() as runner, closing(AsyncClient(**client.options())) as lock_client:
             yield TerminalReview(client, lock_client, runner, json=json)
-    except (MergeQueuePaused, GitError) as error:
-        output.print_note(f"claudebench: {error}")
+    except BrokenPipeError:  # the reader of the output has ended, which is no failure
+        raise
+    except (MergeQueuePaused, GitError, OSError) as error:
+        output.print_note(f"claudebench: {explain_failure(error)}")
         if isinstance(error, MergeQueuePaused) and error.check:
             display.print_check_output(error.check.output)
         raise Exit(CONFLICT) from None

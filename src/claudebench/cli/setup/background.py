@@ -12,6 +12,7 @@ import signal
 import socket
 import time
 from contextlib import contextmanager, nullcontext, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict, cast
 
 import click
@@ -32,7 +33,6 @@ from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauth
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
-    from pathlib import Path
 
     from claudebench.base.settings import Settings
     from claudebench.cli.client import CommandReply
@@ -236,10 +236,13 @@ def status(data_dir: str | None, json: bool) -> int:
     url = server.get("url")
     attention = _read_attention(url) if url else None
     watching = _describe_watching()
+    missing_target = _describe_missing_target()
     if json:
         document = {**server, **(attention.to_json() if attention else {})}
         if watching:
             document["guard"] = watching
+        if missing_target:
+            document["target"] = missing_target
         output.print_json(document)
     else:
         output.print_text(_describe_server(server, holder))
@@ -247,6 +250,8 @@ def status(data_dir: str | None, json: bool) -> int:
             _print_attention(attention)
         if watching:
             output.print_text(f"the guard {watching}; to end this: claudebench guard mode standard")
+        if missing_target:
+            output.print_text(missing_target)
     return 0 if server["running"] else errors.UNREACHABLE
 
 
@@ -276,6 +281,23 @@ def _describe_watching() -> str:
     from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
 
     return describe_watching(RuleLoader(path).load_sync(cwd=None))
+
+
+def _describe_missing_target() -> str:
+    """Describe the working directory's target if it is gone, or return ''. The remote is not contacted."""
+    from claudebench.base.machine import project
+    from claudebench.base.machine.git import run_git
+    from claudebench.base.machine.repository import find_repository
+
+    with suppress(ClaudeBenchError, OSError):  # `claudebench work` reports these
+        repository = find_repository(Path.cwd())
+        saved = project.load(Path(repository.path)) if repository else None
+        if repository and saved:
+            name = f"{saved.remote}/{saved.target}".removeprefix("/")
+            ref = f"refs/remotes/{name}" if saved.remote else f"refs/heads/{name}"
+            if run_git(repository.path, "show-ref", "--verify", "--quiet", ref).returncode == 1:
+                return project.describe_missing_target(name)
+    return ""
 
 
 def _read_attention(url: str) -> NeededAttention | None:

@@ -17,7 +17,7 @@ from claudebench.work.commit_message import REVISION, TASK_TRAILER
 from claudebench.work.git.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.git.merging.three_way import is_changelog, is_changelog_layout
 from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX
-from claudebench.work.merge_queue.refs import SEEN_REF, MergeQueuePaused, SeriesTooOld
+from claudebench.work.merge_queue.refs import FORMER_TARGETS_REF, SEEN_REF, MergeQueuePaused, SeriesTooOld
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
@@ -69,7 +69,8 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
         SeriesTooOld: an earlier development version has landed one of the commits.
     """
     options = ("--topo-order", "--reverse", f"--max-count={BRANCH_COMMITS_MAX}")
-    ahead = await read_log(git, [tip, f"^{target}"], *options)
+    former_targets = await git.resolve(FORMER_TARGETS_REF)
+    ahead = await read_log(git, [tip, f"^{target}", f"^{former_targets or target}"], *options)
     _refuse_old_format(ahead, target_ref)
     kept = ahead
     if not all(map(_is_task_work, ahead)):

@@ -139,6 +139,7 @@ class LandingSeries(Series):
 
     async def record_findings(self) -> SeriesView:
         """Record the landings and merges that the server has missed, and return the view. This needs the turn."""
+        self._repository.require_current_target()
         view = await self.read()
         if view.series.pending_drops:
             await self._finish_drops(view)

@@ -6,21 +6,26 @@ import asyncio
 import hashlib
 import os
 import re
+import shlex
 import time
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.base.machine.file_locks import open_locked, try_to_lock
+from claudebench.base.machine.clone_id import STATE_FOLDER, assign_clone_id
+from claudebench.base.machine.file_locks import try_to_lock, unlock
+from claudebench.base.machine.project import describe_missing_target
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import Conflict, Stale
 from claudebench.work.git import lfs
 from claudebench.work.git.command import Git, GitError
+from claudebench.work.git.failures import explain_failure
+from claudebench.work.merge_queue.fast_forward import FastForward
 from claudebench.work.model import LANDED
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Iterable, Sequence
 
     from claudebench.base.machine.project import Project
     from claudebench.client.records.change import CheckResult
@@ -30,6 +35,8 @@ STALE_LOCK_S = 10  # the age at which a ref's lock file counts as left by a kill
 NETWORK_S = 300  # the timeout of a fetch or push
 LOCAL_LANDED_REF = f"refs/heads/{LANDED}"
 SEEN_REF = "refs/claudebench/seen"  # the remote's landing branch, as this clone last saw it
+FORMER_TARGETS_REF = "refs/claudebench/former-targets"  # its ancestors have come from targets before `--target`
+MEANT_FOR = "-for/"  # after `--target main`, the remote has the branch `claudebench/landed-for/main`
 PROBE = "claudebench/probe"  # a temporary branch
 PUSH = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 BRANCH_RULE = re.compile(
@@ -61,6 +68,14 @@ class MergeQueuePaused(Exception):
         super().__init__(reason)
         self.reason = reason
         self.check = check
+
+
+class TargetMissing(MergeQueuePaused):
+    """Raised when the project's target does not exist, here or on the remote."""
+
+
+class RemoteUnreachable(MergeQueuePaused):
+    """Raised when the remote does not answer."""
 
 
 class PushRefused(MergeQueuePaused):
@@ -115,6 +130,8 @@ class LandingRefs:
         self._remote = project.remote  # such as `origin`; '' if work lands in this repository only
         self._target_branch = project.target  # the user's branch for which the work is meant, such as `main`
         self._landed_ref = name_ref(project, branch)
+        # The `*` makes it a pattern, so a fetch succeeds if the landing branch does not exist yet.
+        self._landed_refspec = f"+refs/heads/{branch}*:{self._landed_ref}*"
         self.target_ref = name_ref(project, project.target)
         self.target_name = name_target(project)
         self._state_dir = name_state_dir(common_dir)
@@ -123,7 +140,7 @@ class LandingRefs:
         self.turn_folder = self._state_dir / "queue"
         self.turn_lock = "landing"
         # The names of the series on the server. Without a remote, each clone has a series of its own.
-        self.local_series = f"clone/{_read_clone_id(self._state_dir)}"
+        self.local_series = f"clone/{assign_clone_id(common_dir)}"
         target_digest = hashlib.sha256(os.fsencode(project.target)).hexdigest()[:12]
         self.series = f"shared/{target_digest}" if project.remote else self.local_series
 
@@ -151,25 +168,55 @@ class LandingRefs:
     async def _fetch_tips(self, *, strict: bool) -> dict[str, str]:
         """Fetch both branches, and return the commits of their refs and copies, by ref."""
         if self._remote:
-            # The `*` makes it a pattern, so the fetch succeeds if the landing branch does not exist yet.
-            specs = (
-                f"+refs/heads/{self.branch}*:{self._landed_ref}*",
-                f"+refs/heads/{self._target_branch}:{self.target_ref}",
-            )
             try:
-                await self._run_on_remote(*FETCH, "--prune", "--", self._remote, *specs)
-            except MergeQueuePaused:
-                if strict:
+                await self._fetch_with_target(self._landed_refspec)
+            except MergeQueuePaused as error:
+                if strict or isinstance(error, TargetMissing):
                     raise
-        commits = await self._read_refs("objectname", self._landed_ref, self.target_ref, LOCAL_LANDED_REF, SEEN_REF)
+        names = (self._landed_ref, self.target_ref, LOCAL_LANDED_REF, SEEN_REF, self._landed_ref + MEANT_FOR)
+        commits = await self._read_refs("objectname", *names)
         if self.target_ref not in commits:
-            raise MergeQueuePaused(f"The target branch {self.target_name} does not exist. Create it again.")
+            raise self._report_missing_target()
+        announced = self._list_announced_targets(commits)
+        if self._remote and announced and self._target_branch not in announced:
+            raise MergeQueuePaused(
+                f"Another clone has changed the target of {self.branch} on {self._remote}. "
+                f"To follow it, type: claudebench work --target {shlex.quote(announced[0])}"
+            )
         return commits
+
+    def _list_announced_targets(self, refs: Iterable[str]) -> list[str]:
+        prefix = self._landed_ref + MEANT_FOR
+        return [ref.removeprefix(prefix) for ref in refs if ref.startswith(prefix)]
+
+    async def announce_target(self) -> None:
+        """Stop the clones that still have another target. They would replay this one's commits on theirs."""
+        await self._fetch_with_target(self._landed_refspec)
+        refs = await self._read_refs("objectname", self._landed_ref + MEANT_FOR)
+        for earlier in self._list_announced_targets(refs):
+            await self._push(self.branch + MEANT_FOR + earlier, "", "--force")
+        tip = await self._git.resolve(self.target_ref)
+        await self._push(self.branch + MEANT_FOR + self._target_branch, tip, "--force")
 
     async def fetch_target(self) -> str:
         """Fetch only the remote's target, and return its tip."""
-        await self._run_on_remote(*FETCH, "--", self._remote, f"+refs/heads/{self._target_branch}:{self.target_ref}")
+        await self._fetch_with_target()
         return await self._git.resolve(self.target_ref)
+
+    async def _fetch_with_target(self, *specs: str) -> None:
+        """Fetch the target and other refspecs. Raise `TargetMissing` if the remote answers, and lacks the target."""
+        ref = f"refs/heads/{self._target_branch}"
+        try:
+            await self._run_on_remote(*FETCH, "--prune", "--", self._remote, *specs, f"+{ref}:{self.target_ref}")
+        except RemoteUnreachable:
+            raise
+        except MergeQueuePaused:
+            if not await self._run_on_remote("ls-remote", "--", self._remote, ref):
+                raise self._report_missing_target() from None
+            raise
+
+    def _report_missing_target(self) -> MergeQueuePaused:
+        return TargetMissing(describe_missing_target(self.target_name))
 
     async def require_push_access(self, commit: str) -> None:
         """Raise `MergeQueuePaused` unless the remote accepts the user's credentials for a push. Nothing is sent."""
@@ -296,33 +343,36 @@ class LandingRefs:
         ref = f"refs/heads/{self._target_branch}"
         if old != await self.read_local_target() or (old and await self._git.is_ahead(old, new)):
             raise Conflict(f"Nothing was merged, because {self._target_branch} moved during the check. Merge again.")
-        path = await self._find_checkout(ref)
         try:
-            if path:
-                await self._fast_forward_checkout(Path(path), new)
+            if path := await self._find_checkout(ref):
+                async with self._using_checkout() as fast_forward:
+                    await fast_forward.run(Path(path), old, new)
             else:
                 await self._git.run(*FETCH, ".", f"{new}:{ref}")  # unlike update-ref, it refuses during a rebase
-        except GitError as error:
-            if files := ", ".join(re.findall(r"(?:by merge|in them): (.*?) (?:Please |Aborting)", str(error))):
-                raise Conflict(f"Uncommitted work in {path} is in the way: {files}. Commit or move it.") from None
-            raise Conflict(
-                f"{self._target_branch} cannot be moved ({error}). Tidy up its checkout, then merge again."
-            ) from None
+        except (GitError, OSError) as error:
+            raise Conflict(f"Nothing was merged. {explain_failure(error)} Then merge again.") from None
 
     async def require_idle_checkout(self, *, wait: bool) -> None:
-        """Wait until a killed process's git has updated the target's checkout. Without `wait`, raise `Conflict`."""
-        async with _locked(self._checkout_lock, wait=wait):
-            pass
+        """Wait until a killed process's merge is finished or undone. Without `wait`, raise `Conflict`."""
+        async with self._using_checkout(wait=wait) as fast_forward:
+            with suppress(GitError, OSError):  # work can still land; the next merge tries again, and reports it
+                await fast_forward.recover()
 
-    async def _fast_forward_checkout(self, path: Path, commit: str) -> None:
-        options = ("--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore")
-        async with _locked(self._checkout_lock) as lock:
-            # If git were stopped halfway, the files that it has written would look like the user's uncommitted work.
-            git = Git(path, ("-c", "maintenance.auto=false"), locks=(lock,), must_finish=True)
+    @asynccontextmanager
+    async def _using_checkout(self, *, wait: bool = True) -> AsyncIterator[FastForward]:
+        async with _locked(self._checkout_lock, wait=wait) as lock:
             try:
-                await git.run("merge", *options, commit, env={"LC_ALL": "C"})
+                yield FastForward(self._state_dir, lock)
             finally:
-                self._checkout_lock.unlink(missing_ok=True)  # a daemon that a filter has started may hold the lock
+                unlock(lock)  # a daemon that a filter has started may have inherited it
+
+    async def keep_former_target(self, bases: Sequence[str]) -> None:
+        """Record commits of a target that is being replaced. Neither they nor their ancestors are part of a series."""
+        names = [FORMER_TARGETS_REF, *filter(str.isalnum, bases)]
+        found = await self._git.resolve_all(*(f"{name}^{{commit}}" for name in names))
+        if commits := list(dict.fromkeys(filter(None, found))):
+            joined = await self._git.commit(f"{commits[0]}^{{tree}}", "Former targets", *commits)
+            await self._git.set_ref(FORMER_TARGETS_REF, joined)
 
     async def _update_copy(self, tip: str) -> None:
         """Move the local landing branch to the remote's tip, unless the user has checked it out."""
@@ -353,16 +403,18 @@ class LandingRefs:
             values[ref] = value
         return values
 
-    async def _run_on_remote(self, *arguments: str) -> None:
-        """Run a fetch or a push. Any failure pauses the merge queue."""
+    async def _run_on_remote(self, *arguments: str) -> str:
+        """Run a command that uses the remote, and return its output. Any failure pauses the merge queue."""
         try:
             async with self._writing(), asyncio.timeout(NETWORK_S):
-                await self._git.run(*arguments, env=NO_PROMPTS)
-        except (GitError, TimeoutError) as error:
-            output = str(error) or "no reply"
+                return await self._git.run(*arguments, env=NO_PROMPTS)
+        except TimeoutError:
+            raise RemoteUnreachable(f"The remote {self._remote} cannot be reached (no reply).") from None
+        except GitError as error:
+            output = str(error)
             if outage := OUTAGE.search(output):
-                raise MergeQueuePaused(f"The remote {self._remote} cannot be reached ({outage[0].lower()}).") from None
-            if isinstance(error, GitError) and MISSING_SCOPE in error.output:
+                raise RemoteUnreachable(f"The remote {self._remote} cannot be reached ({outage[0].lower()}).") from None
+            if MISSING_SCOPE in error.output:
                 raise PushNeedsScope(
                     f"The remote {self._remote} refuses a change to a workflow ({output}). "
                     "Give git's credentials the `workflow` scope."
@@ -371,7 +423,7 @@ class LandingRefs:
                 f"The remote {self._remote} is not usable ({output}). Make sure that git can fetch "
                 f"{self._target_branch} and force-push the branches below claudebench/ there without a prompt."
             )
-            if isinstance(error, GitError) and _refuses_commits(error.output):
+            if _refuses_commits(error.output):
                 raise PushRefused(reason, error.output) from None
             if REJECTED in output:
                 raise BranchRuleRefused(reason) from None
@@ -405,7 +457,7 @@ def name_target(project: Project) -> str:
 
 def name_state_dir(common_dir: Path) -> Path:
     """Return the folder for the merge queue's lock files and notes."""
-    return common_dir / "claudebench-landing"
+    return common_dir / STATE_FOLDER
 
 
 def _refuses_commits(output: str) -> bool:
@@ -413,20 +465,6 @@ def _refuses_commits(output: str) -> bool:
     if REJECTED in output:
         return not BRANCH_RULE.search(output)
     return bool(LFS_REFUSAL.search(output))
-
-
-def _read_clone_id(state_dir: Path) -> str:
-    """Return this clone's random id. Processes that start together agree on it."""
-    state_dir.mkdir(exist_ok=True)
-    file = state_dir / "clone-id"
-    if file.is_file():
-        return file.read_text()
-    with open_locked(state_dir / "clone-id.lock"):
-        if not file.is_file():
-            temporary = state_dir / "clone-id.new"
-            temporary.write_text(os.urandom(8).hex())
-            temporary.replace(file)
-    return file.read_text()
 
 
 @asynccontextmanager

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.base.machine.project import load
 from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.work.commit_message import join_messages, read_summary
 from claudebench.work.git.command import Git
@@ -16,7 +17,7 @@ from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.checker import TreeChecker
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.local_notes import LocalNotes
-from claudebench.work.merge_queue.refs import name_ref, name_state_dir, name_target
+from claudebench.work.merge_queue.refs import MergeQueuePaused, name_ref, name_state_dir, name_target
 from claudebench.work.merge_queue.replay import Replayer
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
 from claudebench.work.model import DIFF_BYTES_MAX, ReviewRemarks, RoundState
@@ -62,6 +63,14 @@ class Repository:
     def target_name(self) -> str:
         """The target's name in messages: `main` or `origin/main`."""
         return name_target(self.project)
+
+    def require_current_target(self) -> None:
+        """Raise `MergeQueuePaused` if the user has chosen another target since this process started."""
+        saved = load(self.checkout.main)
+        if saved and saved.target != self.project.target:
+            raise MergeQueuePaused(
+                f"The target was changed to {saved.target} after this `work` or `review` had started. Start it again."
+            )
 
     def with_target(self, remote: str, target: str) -> Repository:
         """Return the same clone for work that is meant for a remote's branch."""

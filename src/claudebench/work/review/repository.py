@@ -103,11 +103,14 @@ class NamedChange(NamedTuple):
 async def open_saved_repository(directory: Path, client: Client, emit: Emit) -> Repository:
     """Return a repository with its saved settings. Raise `SettingsError` if `claudebench work` never ran there."""
     checkout = await open_checkout(directory)
+    project.follow_move(checkout.main)
     settings = project.load(checkout.main)
     if not settings:
         raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
     await withhold_tokens_from_review(as_async(client))
-    return open_repository(Worktrees(checkout, settings), emit)
+    worktrees = Worktrees(checkout, settings)
+    await worktrees.follow_move(as_async(client))
+    return open_repository(worktrees, emit)
 
 
 async def read_reviewed_series(repository: Repository, landing: LandingSeries) -> ReviewedSeries:

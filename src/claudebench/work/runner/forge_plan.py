@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from claudebench.base.machine.project import Project, load, projects_file
+from claudebench.base.machine.project import Project, describe_missing_target, load
 from claudebench.base.timeouts import Timeouts
 from claudebench.errors import SettingsError
 from claudebench.work.forge.api.discovery import open_forge
@@ -34,12 +34,13 @@ UNUSED_NUMBER = 2**31 - 1  # no issue or pull request has it
 
 
 class ForgeOptions(NamedTuple):
-    """The options `--issues`, `--pull-requests`, `--max-pull-requests` and `--remote`."""
+    """The options `--issues`, `--pull-requests`, `--max-pull-requests`, `--remote` and `--target`."""
 
     label: str | None
     opens_pull_requests: bool
     open_max: int
     remote: str | None
+    target: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,10 +70,12 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
     project = saved or Project(target=own_branch)
     if options.remote is not None:
         project = msgspec.structs.replace(project, remote=options.remote)
+    if options.target:
+        project = msgspec.structs.replace(project, target=options.target)
     try:
         remote = await find_remote(checkout.git, project)
-        branch = saved.target if saved else ""
-        if options.opens_pull_requests and not saved:
+        branch = project.target if saved or options.target else ""
+        if options.opens_pull_requests and not branch:
             with suppress(SettingsError):  # it is raised again below, unless the forge has a more exact error
                 remote, branch = await _find_first_target(checkout.git, project, remote)
         async with open_forge(checkout.git, remote) as forge:
@@ -82,9 +85,9 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
             await _require_write_permissions(forge, options)
             target = None
             if options.opens_pull_requests:
-                target = await _prepare_target(checkout, remote, branch, is_saved=bool(saved))
+                target = await _prepare_target(checkout, remote, branch)
                 await forge.find_pull_request(target.branch, target.branch)  # pull requests need their own permission
-    except (ForgeError, GitError, MergeQueuePaused) as error:
+    except (ForgeError, MergeQueuePaused) as error:
         raise SettingsError(str(error)) from None
     timeouts = msgspec.json.decode(os.environ.get("CLAUDEBENCH_TIMEOUTS") or "{}", type=Timeouts)
     return ForgePlan(
@@ -124,15 +127,12 @@ async def _find_first_target(git: Git, project: Project, likely_remote: str) -> 
     return await find_remote(git, msgspec.structs.replace(project, target=branch)), branch
 
 
-async def _prepare_target(checkout: Checkout, remote: str, branch: str, *, is_saved: bool) -> RemoteTarget:
+async def _prepare_target(checkout: Checkout, remote: str, branch: str) -> RemoteTarget:
     """Fetch a branch, or else the remote's default branch, and verify that git can push."""
     git = checkout.git
     branch = branch or await _read_default_branch(git, remote)
-    if is_saved and not await _list_remote_ref(git, remote, f"refs/heads/{branch}"):
-        raise SettingsError(
-            f"This clone's work is meant for {branch}, which {remote} lacks; "
-            f"push that branch, or change `target` in {projects_file()}."
-        )
+    if not await _list_remote_ref(git, remote, f"refs/heads/{branch}"):
+        raise SettingsError(describe_missing_target(f"{remote}/{branch}"))
     refs = LandingRefs(git, checkout.common_dir, Project(target=branch, remote=remote), ignore_progress)
     commit = await refs.fetch_target()
     try:

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 from claudebench.base.retry import doubled_s
 from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange
@@ -14,6 +14,7 @@ from claudebench.client.records.pull_request import branch_of, is_pull_series
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.job import AskUser, Paused, SplitTask
 from claudebench.work.git.command import GitError
+from claudebench.work.git.failures import explain_failure
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, SeriesEnded
 from claudebench.work.merge_queue.view import WorkBase
 from claudebench.work.model import (
@@ -49,6 +50,7 @@ REPAIR_CHECK_MAX_S = 600.0
 REF_POLL_S = 1.0
 SERIES_END_S = 60.0  # until the poller has recorded the end of a pull request
 UNPOLLED_END_S = 3600.0  # there may be no poller, so this is longer than `--until-empty` waits
+GIT_FAILURES_MAX = 3  # at this many releases, a task for which git fails becomes a question for the user
 LAST_CALL_S = 5.0  # a worker that is stopping must not wait long for an absent server
 
 
@@ -87,6 +89,7 @@ class MergeQueueRunner:
         self._emit = emit
         self._failed_repairs = 0  # checks of a paused merge queue since a task last succeeded; sets the backoff
         self._is_retry_due = False
+        self._doubts_worktrees = False  # git or the system has failed, and no worktree has been created since
 
     async def run(self, job: Job) -> TaskResult:
         """Work on a task until its change has landed, and return the task's result.
@@ -109,7 +112,7 @@ class MergeQueueRunner:
             self.pause(error)
             raise Paused("the queue is paused") from None
         except (GitError, OSError) as error:
-            raise ProgramNotStarted(job, str(error)) from None
+            await self._conclude_failure(job, error)
         self._failed_repairs = 0
         change = attempt.change
         details = change.details or CodeChange()
@@ -134,14 +137,35 @@ class MergeQueueRunner:
         was_held_before = job.epoch > 1
         return was_held_before and (await read_change(self.programs.server, job)).awaits_revision
 
-    def pause(self, error: MergeQueuePaused | SetupFailed) -> None:
+    async def _conclude_failure(self, job: Job, error: GitError | OSError) -> NoReturn:
+        """End an attempt for which git or the system has failed. A trial without the task shows whether all would."""
+        reason = job.mask(explain_failure(error))
+        try:
+            await self._try_creating_worktrees()
+        except (GitError, OSError) as general_error:
+            self.pause(MergeQueuePaused(f"No worktree can be created. {explain_failure(general_error)}"))
+            self._doubts_worktrees = True
+            raise Paused("the queue is paused") from None
+        if (job.task.releases or 0) + 1 >= GIT_FAILURES_MAX:
+            raise AskUser(f"{reason} Then answer to try again.", is_private=True) from None
+        raise ProgramNotStarted(job, reason) from None
+
+    async def _try_creating_worktrees(self) -> None:
+        tips = await self.repository.git.resolve_all(*self.queues.landing.refs.branch_refs, "HEAD")
+        await self._worktrees.try_creating(next(filter(None, tips), "HEAD"))
+        self._doubts_worktrees = False
+
+    def pause(self, error: MergeQueuePaused | SetupFailed | GitError | OSError) -> None:
         """Stop claiming tasks until a problem that no task has caused is fixed."""
         if isinstance(error, SetupFailed):
             reason = f"The setup `{error.command}` fails. Repair it, or pass another --setup."
             output = error.output
-        else:
+        elif isinstance(error, MergeQueuePaused):
             reason = error.reason
             output = error.check.output if error.check else ""
+        else:
+            reason = f"Nothing can land. {explain_failure(error)}"
+            output = ""
         self.programs.pool.pause_queue(
             self.repository.screener.mask(quote_output(reason, output)), self.wait_for_repair
         )
@@ -160,7 +184,9 @@ class MergeQueueRunner:
             delay_s = doubled_s(REPAIR_CHECK_FIRST_S, REPAIR_CHECK_MAX_S, self._failed_repairs)
             tips = await self._wait_for_new_commit(tips, timeout_s=delay_s)
             self._is_retry_due = False
-            with suppress(MergeQueuePaused, GitError):
+            with suppress(MergeQueuePaused, GitError, OSError):
+                if self._doubts_worktrees:  # `verify` needs no worktree if there is no check, or it has passed
+                    await self._try_creating_worktrees()
                 await self.queues.verify()
                 return
 
@@ -177,7 +203,10 @@ class MergeQueueRunner:
         """Return a text that changes whenever the target or the landing branch moves."""
         target = self._worktrees.project.target
         refs = (f"refs/heads/{target}", f"refs/remotes/*/{target}", f"refs/heads/{LANDED}")
-        return await self._worktrees.checkout.git.run("for-each-ref", *refs)
+        try:
+            return await self._worktrees.checkout.git.run("for-each-ref", *refs)
+        except (GitError, OSError):  # this may be the reason for the pause
+            return ""
 
     async def _land(self, job: Job, route: LandingRoute, *, has_ended_pull: bool) -> CodingAttempt:
         """Do whatever the task still needs, and return the attempt with its change's final record."""

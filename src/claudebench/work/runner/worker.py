@@ -18,7 +18,7 @@ from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.client.worker.outcome import log, show_log
 from claudebench.client.worker.stop_signals import stopped_by_signals
 from claudebench.client.worker.task_loop import TaskLoop
-from claudebench.errors import ClaudeBenchError, SettingsError, join_names
+from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.work.forge.links import find_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.plan import TargetFails
@@ -278,6 +278,7 @@ async def open_worker(
     if not plan.worktrees:
         yield ProgramWorker(programs, plan, view, only_task)
         return
+    await plan.worktrees.follow_move(client)
     repository = open_repository(plan.worktrees, view.emit, plan.choice.save if plan.choice else lambda _: None)
     if submitted and LABEL in (submitted.labels or ()):
         repository.checker.begin_target_repair()
@@ -442,10 +443,8 @@ async def _run_first_check(
             if runner.queues.mode:
                 text += " · the other tasks wait until its pull request is merged"
             view.emit(ProgressEvent(ProgressKind.REPAIR, text))
-    except MergeQueuePaused as error:
+    except (MergeQueuePaused, GitError, OSError) as error:
         runner.pause(error)
-    except GitError as error:
-        raise SettingsError(str(error)) from None
     else:
         branch = LANDED if series.commits else repository.project.target
         text = _describe_start(series.check, branch, repository.project.directory, plan.agent_names)

@@ -39,17 +39,20 @@ from claudebench.work.worktrees.directory import (
     SUBMODULE,
     WorktreeDirectory,
     WorktreeRecord,
+    git_dir_of,
     read_record,
     select_manifests,
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.work.worktrees.leftovers import find_leftovers, trim
 from claudebench.work.worktrees.personal_instructions import remove_instructions, remove_moved_copies
+from claudebench.work.worktrees.relocation import find_former_path, follow_repository, report_new_path
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 
     from claudebench.base.machine.project import Project
+    from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.generated.types import Task
     from claudebench.work.worktrees.checkout import Checkout
 
@@ -660,6 +663,26 @@ class Worktrees:
                 await files.delete()
                 files.save(base="")
 
+    async def try_creating(self, commit: str) -> None:
+        """Raise `GitError` or `OSError` unless worktrees can be created at a commit, whatever their task."""
+        async with self.scratch(commit):
+            pass
+        if self.project.check:
+            async with self.lock_check_worktree() as files:
+                await files.delete()  # the next check creates it again
+
+    async def follow_move(self, server: AsyncCommands) -> None:
+        """Move the worktrees next to the repository, if its folder was renamed or moved."""
+        for file in sorted(self._records_dir.glob("*.json")):
+            path = self._worktrees_dir / file.stem
+            if former := find_former_path(git_dir_of(self.checkout, path), path):
+                with suppress(GitError, OSError):  # its next use tries again, and reports the error
+                    created_at = read_record(file).created_at
+                    branch = f"claudebench/{file.stem}" if created_at else ""
+                    async with self._lock(file.stem, branch, created_at, wait=False) as files:
+                        if files:  # taking the lock has moved it
+                            await report_new_path(server, former, path)
+
     def resume_deletions(self) -> None:
         """Have the folders deleted that an interrupted eraser has left."""
         start_eraser(self._worktrees_dir)
@@ -706,6 +729,8 @@ class Worktrees:
                             self.checkout, path, branch, lock.fileno(), record, project=self.project
                         )
                         try:
+                            if record.base:
+                                await follow_repository(files)
                             await files.finish_sanitising()
                             yield None if belongs_to_user else files
                         finally:

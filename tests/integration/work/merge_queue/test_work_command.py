@@ -235,14 +235,15 @@ async def test_a_failing_program_does_not_empty_the_queue(backlog: Backlog) -> N
 
 
 async def test_a_folder_in_the_way_of_the_check_is_named(backlog: Backlog) -> None:
-    """An error of git before the first task ends the worker with a message, not with a traceback."""
+    """An error of git before the first task pauses the worker with a message, not with a traceback."""
     (backlog.home / "shop.worktrees" / "check").mkdir(parents=True)
+    await backlog.add("")
     words = ("work", "--until-empty", "--check", CHECK, *backlog.address, *backlog.program)
 
     result = await run_command(backlog.shop, *words, environment=backlog.variables)
 
     assert result.code
-    assert "move it away" in result.err
+    assert "move it away" in result.out
     assert "Traceback" not in result.err
 
 

@@ -67,5 +67,11 @@ class PullBranchRefs(LandingRefs):
             await self._git.delete_ref(self._landed_ref)
         shutil.rmtree(self.turn_folder.parent, ignore_errors=True)
 
+    def _report_missing_target(self) -> MergeQueuePaused:
+        return SeriesBlocked(
+            f"The pull request is meant for {self.target_name}, which does not exist. "
+            "Create that branch again, or close the pull request and retry its task."
+        )
+
     async def _update_copy(self, tip: str) -> None:
         """Do nothing. A local branch of this name is the user's own."""

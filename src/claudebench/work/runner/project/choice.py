@@ -17,7 +17,6 @@ from claudebench.base.machine.project import Project, load, load_sandbox_setting
 from claudebench.base.machine.repository import PROJECT_FILE
 from claudebench.client.records.pull_request import PULL_SERIES_PREFIX
 from claudebench.errors import SettingsError
-from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.checks import CheckedCommit
 from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.parallel_checks import CheckLimit, CheckLimits
@@ -31,6 +30,7 @@ from claudebench.work.runner.project.commands import InvalidProjectFile, Project
 from claudebench.work.runner.project.folder_lock import hold_project_folder
 from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis
 from claudebench.work.runner.project.search import CommandSearch, confirm_commands
+from claudebench.work.runner.project.target_change import change_target, describe_target_change
 from claudebench.work.worktrees.check_summary import NO_TESTS
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -65,8 +65,9 @@ class ProjectOptions(NamedTuple):
     remote: str | None = None
     may_repair: bool = False
     is_sandboxed: bool | None = None
-    target: RemoteTarget | None = None
     parallel_checks: int | None = None  # 0 asks for a new trial
+    target: str | None = None
+    pull_target: RemoteTarget | None = None
 
 
 @dataclass(slots=True)
@@ -145,7 +146,9 @@ class ProjectChooser:
         self._agent = AgentHelp(client, programs, view)
         self._saved = load(checkout.main)
         self._directory = _find_directory(checkout, self._saved)
-        self._project = self._saved or _new_project(checkout, options.target)
+        self._project = self._saved or _new_project(checkout, options)
+        if options.target:
+            self._project = replace(self._project, target=options.target)
         if options.remote is not None:
             self._project = replace(self._project, remote=options.remote)
         if options.parallel_checks is not None:
@@ -167,10 +170,12 @@ class ProjectChooser:
         try:
             async with self._client:
                 return await self._choose()
-        except (GitError, MergeQueuePaused) as error:
+        except MergeQueuePaused as error:
             raise SettingsError(str(error)) from None
 
     async def _choose(self) -> ProjectChoice:
+        if self._options.target:
+            await self._use_target_option()
         team = await self._read_team_commands()
         commands = self._from_options(team) or self._from_team(team) or self._from_saved()
         directory = commands.directory if commands else self._directory
@@ -184,6 +189,18 @@ class ProjectChooser:
             if needs_trial and choice.project.setup and not choice.project.check:
                 await self._require_passing_setup(ProjectCommands.of(choice.project))
             return choice
+
+    async def _use_target_option(self) -> None:
+        """Verify the target of `--target`, and save it at once if the project had another one."""
+        if self._project.remote:
+            await self._landing.refs.fetch_target()
+        else:
+            await self._read_target()
+        saved = self._saved
+        if saved and saved.target != self._project.target:
+            pull_request_tasks = list_names(await self._list_pull_request_tasks())
+            self._saved = await change_target(self._checkout, saved, self._project, self._landing)
+            self._dialogue.show(describe_target_change(saved.target, self._project, pull_request_tasks))
 
     async def _read_team_commands(self) -> ProjectCommands | None:
         """Return the target's commands, unless the worker was started in a folder outside theirs."""
@@ -283,8 +300,8 @@ class ProjectChooser:
         return [record.task_id for record in records if record.is_active]
 
     async def _read_target(self) -> str:
-        if self._options.target:
-            return self._options.target.commit
+        if self._options.pull_target:
+            return self._options.pull_target.commit
         tips = await self._landing.refs.read(strict=False)
         return tips.target
 
@@ -303,10 +320,10 @@ class ProjectChooser:
         return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis, trial)
 
 
-def _new_project(checkout: Checkout, target: RemoteTarget | None) -> Project:
-    branch = target.branch if target else checkout.branch
+def _new_project(checkout: Checkout, options: ProjectOptions) -> Project:
+    branch = options.pull_target.branch if options.pull_target else options.target or checkout.branch
     if not branch or branch.startswith("claudebench/"):
-        raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
+        raise SettingsError("check out the branch for which the work is meant, or name it, as in: --target main")
     settings = asdict(load_sandbox_settings(checkout.main)) | {"target": branch}
     return Project(**settings)
 
