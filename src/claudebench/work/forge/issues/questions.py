@@ -31,7 +31,10 @@ HEADINGS = {
     "partial": "**The agent has done only a part.** This is left to do:",
     "no report": "**The agent has ended without a report.**",
 }
-KEPT_WORK = "The work so far is kept. Whoever runs ClaudeBench can submit it: `claudebench task takeover {} --submit`"
+KEPT_WORK = (
+    "The agent's unfinished work is saved. "
+    "To submit it as it is, run `claudebench task takeover {} --submit` on the machine where the agent ran."
+)
 INVITATION = "_The next comment by somebody with write access goes to the agent as the answer._"
 OPEN_MARKER = "<!-- open -->"
 QUESTION_KEY = re.compile(r"question/(?P<task>t-[1-9][0-9]{0,13})/(?P<change>[0-9a-f]+)/[0-9]+")
