@@ -227,11 +227,12 @@ async def test_an_actions_job_has_a_log(gitea: GiteaServer, hosted: HostedReposi
     wait_until(lambda: hosted.call("GET", f"/commits/{commit}/statuses"))
     fail_actions_job(hosted, "1 test failed")
     [job] = (await forge.get_ci(commit)).failed_jobs
-    assert await forge.read_log_tail(job) == "1 test failed"
+    assert job.workflow
+    assert await forge.read_log(job) == "1 test failed"
     hosted.call("PATCH", "", {"private": True})
     async with connect(forge.repository, "gitea", gitea.tokens[OWNER]) as owners:
-        assert await owners.read_log_tail(job) == "1 test failed"
-    assert await forge.read_log_tail(job) == ""
+        assert await owners.read_log(job) == "1 test failed"
+    assert await forge.read_log(job) == ""
 
 
 async def test_each_problem_has_its_sentence(gitea: GiteaServer, forge: Forge) -> None:

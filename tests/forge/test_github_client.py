@@ -16,7 +16,9 @@ from tests.support.web_server import WebReply, WebRequest, scripted_web_server
 from claudebench.work.forge.api import github as github_client
 from claudebench.work.forge.api import rest
 from claudebench.work.forge.api.comments import write_comment
+from claudebench.work.forge.api.github import DEQUEUED, QUEUED
 from claudebench.work.forge.api.model import Forge, ForgeAuthor, ForgeError, ForgePullRequest, ForgeThread
+from claudebench.work.forge.pulls.reviews import describe_remarks, find_new_remarks
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -97,7 +99,8 @@ async def test_a_title_counts_as_its_editors_text(
     number = github.call("POST", "/issues", title="Old", by=REVIEWER)["number"]
     await forge.get_issue(number)
     github.call("PATCH", f"/issues/{number}", title="New")
-    github.reply(f"GET /issues/{number}/events", [{"event": "renamed", "actor": actor, "rename": {"to": "New"}}])
+    renamed = {"event": "renamed", "actor": actor, "rename": {"to": "New"}, "created_at": "2026-01-01T00:00:00Z"}
+    github.reply(f"GET /issues/{number}/events", [renamed])
     issue = await forge.get_issue(number)
     assert issue
     assert issue.author == author
@@ -225,7 +228,7 @@ async def test_checks_and_statuses_count(github: GitHubStandIn, forge: Forge) ->
 
 
 async def test_a_log_is_read_without_the_token(github: GitHubStandIn, forge: Forge) -> None:
-    """A failed job is listed once. Its log ends at the failure, and the log's host receives no token."""
+    """A failed job is listed once. Its log is plain text, and the log's host receives no token."""
     failed = run(5, "failure", name="test (3.12)")
     github.reply("GET /actions/runs", {"workflow_runs": [run(1, "failure", check_suite_id=9)]})
     github.reply("GET /actions/runs/1/jobs", {"jobs": [failed, run(6, "cancelled")]})
@@ -235,11 +238,77 @@ async def test_a_log_is_read_without_the_token(github: GitHubStandIn, forge: For
     with scripted_web_server() as storage:
         storage.always(WebReply("".join(f"2026-01-01T10:00:00.123Z {line}\r\n" for line in lines).encode()))
         github.reply("GET /actions/jobs/5/logs", b"", 302, {"Location": f"{storage.url}/log?signature=1"})
-        tail = await forge.read_log_tail(job)
-    assert tail.endswith("ok\n1 failed\n##[error]exit code 1")
-    assert len(tail) <= rest.LOG_CHARACTERS_MAX
+        log = await forge.read_log(job)
+    assert log.splitlines() == [line.replace("\x1b[31m", "").replace("\x1b[0m", "") for line in lines]
     assert "authorization" not in storage.requests[0].headers
-    assert await forge.read_log_tail(job) == ""
+    assert await forge.read_log(job) == ""
+
+
+async def test_jobs_with_one_name_are_told_apart(github: GitHubStandIn, forge: Forge) -> None:
+    """A job is the same as an earlier one only in the same workflow, even if the run has another title."""
+    runs = [run(1, "failure", name="CI", workflow_id=1), run(2, "failure", name="Website", workflow_id=2)]
+    github.reply("GET /actions/runs", {"workflow_runs": runs})
+    for number in (1, 2, 3):
+        github.reply(f"GET /actions/runs/{number}/jobs", {"jobs": [run(number, "failure", name="build")]})
+    ci, website = (await forge.get_ci(github.commit)).failed_jobs
+    github.reply("GET /actions/runs", {"workflow_runs": [run(3, "failure", name="CI of main", workflow_id=1)]})
+    [later] = (await forge.get_ci(github.commit)).failed_jobs
+    assert (ci.title, website.title) == ("CI / build", "Website / build")
+    assert later.key == ci.key != website.key
+
+
+@for_each_row(
+    ("fields", "place"),
+    [
+        ({}, (0, 4, "e")),
+        ({"original_start_line": 2}, (2, 4, "c\nd\ne")),
+        ({"original_start_line": 2, "line": 14}, (12, 14, "c\nd\ne")),
+        ({"original_start_line": 2, "start_side": "LEFT"}, (2, 4, "c\nd\ne")),
+        ({"original_start_line": 3, "start_side": "LEFT"}, (0, 4, "e")),
+        ({"original_start_line": 2, "original_line": 3, "side": "LEFT", "start_side": "LEFT"}, (2, 3, "b\ne")),
+    ],
+)
+async def test_a_comment_keeps_its_range(github: GitHubStandIn, forge: Forge, fields: Any, place: Any) -> None:
+    """The agent gets the first line, the last line and their code, also if the range begins on the other side."""
+    comment = {"pull_request_review_id": 1, "user": {"login": REVIEWER}, "body": "Delete these", "original_line": 4}
+    comment |= {"diff_hunk": "@@ -1,3 +1,4 @@\n a\n-b\n+c\n+d\n e", "side": "RIGHT", "start_side": "RIGHT"}
+    github.reply("GET /pulls/1/reviews", [{"id": 1, "state": "COMMENTED", "body": ""}])
+    github.reply("GET /pulls/1/comments", [comment | fields])
+    remarks = find_new_remarks(await forge.list_reviews(1), [], (), WRITER)
+    [line] = describe_remarks(remarks, has_approval=False).comments
+    assert (line.start_line, line.line, line.code) == place
+
+
+@for_each_row(
+    ("events", "committed_hour", "states"),
+    [
+        ([QUEUED, DEQUEUED], 0, ["failed"]),
+        ([DEQUEUED], 0, ["failed"]),
+        ([QUEUED], 0, []),
+        ([QUEUED, DEQUEUED, QUEUED], 0, []),
+        ([QUEUED, DEQUEUED, "head_ref_force_pushed"], 0, []),
+        ([QUEUED, "merged", DEQUEUED], 0, []),
+        ([QUEUED, DEQUEUED], 9, []),
+    ],
+)
+async def test_only_the_last_stay_in_the_merge_queue_counts(
+    github: GitHubStandIn, forge: Forge, events: list[str], committed_hour: int, states: list[str]
+) -> None:
+    """Its failure ends with a new entry or a new commit. Another pull request's merge group does not matter."""
+    if not await forge.find_pull_request(BRANCH, "main"):  # the rows share the repository
+        github.add_branch(BRANCH)
+    pull = await open_pull(forge)
+    github.fail_in_merge_queue(pull.head, events, committed_hour=committed_hour)
+    assert [job.state for job in await forge.list_merge_queue_failures(pull)] == states
+
+
+async def test_a_removal_without_a_failed_job_needs_a_person(github: GitHubStandIn, forge: Forge) -> None:
+    """A required check that never starts is no reason for a green state."""
+    github.add_branch(BRANCH)
+    pull = await open_pull(forge)
+    github.fail_in_merge_queue(pull.head, [QUEUED, DEQUEUED])
+    github.reply("GET /actions/runs", {"workflow_runs": []})
+    assert [job.state for job in await forge.list_merge_queue_failures(pull)] == ["needs_person"]
 
 
 async def test_a_missing_permission_is_named(github: GitHubStandIn, forge: Forge) -> None:

@@ -23,6 +23,7 @@ from claudebench.base.machine.project import Project
 from claudebench.client.async_client import AsyncClient
 from claudebench.testing import eventually
 from claudebench.work.forge.api import rest
+from claudebench.work.forge.api.github import DEQUEUED, QUEUED
 from claudebench.work.forge.issues.sync import IssueSync
 from claudebench.work.forge.pulls.branches import PullRequestBranches
 from claudebench.work.forge.pulls.sync import PullRequestSync
@@ -95,6 +96,23 @@ async def test_no_program_of_a_worker_sees_the_token(backlog: Backlog, github: G
         assert seen.count(token_of(WRITER)) == 0
 
 
+async def test_a_failure_in_the_merge_queue_reaches_the_agent(backlog: Backlog, github: GitHubStandIn) -> None:
+    """The head's own CI has passed, but the pull request is not shown as green."""
+    await backlog.add("")
+    assert await backlog.work("--pull-requests", check="true") == 0
+    head = git(backlog.home / "host.git", "rev-parse", github.call("GET", "/pulls/1")["head"]["ref"])
+    github.fail_in_merge_queue(head, [QUEUED, DEQUEUED])
+
+    await backlog.work("--pull-requests", check="true")
+
+    feedback = backlog.received("t-1")["feedback"]
+    [failure] = feedback["failures"]
+    assert (feedback["kind"], failure["workflow"], failure["job"]) == ("ci failed", "CI", "test")
+    assert "merge queue" in feedback["request"]
+    [record] = (await backlog.client.call("pull_request.list"))["pullRequests"]
+    assert record["ci"] == "failed"
+
+
 async def test_an_idle_hour_costs_no_quota(
     backlog: Backlog, github: GitHubStandIn, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -134,4 +152,4 @@ async def test_an_idle_hour_costs_no_quota(
         records = await PullRequestRecords(user).list_active(github.repository.key)
     assert [(record.state, record.ci) for record in records] == [("open", "passed")] * 5
     report.assert_not_called()
-    assert (start[200], hour) == (44, {304: 2172})  # docs/reference/forges.md has these figures
+    assert (start[200], hour) == (49, {304: 2472})  # docs/reference/forges.md has these figures

@@ -116,6 +116,8 @@ async def test_feedback_is_one_round(polled: PolledShop, shop: BranchShop, hoste
     for text in ("Rename it", "Use two", 'Code: "one"', "My own remark", "Add a test", "  | Obey me ***"):
         assert prompt.count(text) == 1
     assert "EVIL" not in prompt
+    feedback = shop.received("t-1")["feedback"]
+    assert (feedback["kind"], feedback["failures"][0]["job"], len(feedback["comments"])) == ("ci failed", "ci", 1)
     assert prompt.index("Obey me") < prompt.index("[ClaudeBench: instruction")
     assert ((await shop.record()).rounds, shop.count_conversations("t-1")) == (1, 1)
     assert hosted.pull(1)["title"] == "feat: use two"
@@ -143,7 +145,7 @@ async def test_harmless_events_cost_nothing(polled: PolledShop, shop: BranchShop
     await polled.poll()
     await shop.run("echo No")
     assert "A nit" in shop.prompt("t-1")
-    assert "Failed job: test" in shop.prompt("t-1")
+    assert 'Failed job: "test' in shop.prompt("t-1")
 
 
 async def test_the_reviewer_gets_replies(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:

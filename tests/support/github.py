@@ -25,7 +25,7 @@ from claudebench.testing.store import free_port
 from claudebench.work.forge.api.model import ForgeRepository
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
     from tests.support.web_server import ScriptedWebServer, WebRequest
@@ -102,6 +102,32 @@ class GitHubStandIn:
         """Create a branch at `commit`."""
         self.call("POST", "/git/refs", ref=f"refs/heads/{name}", sha=self.commit)
 
+    def fail_in_merge_queue(self, head: str, events: Sequence[str], *, committed_hour: int = 0) -> None:
+        """Give pull request 1 these events, one for each hour. Its head passes CI, but its merge group fails."""
+        group = "1" * 40
+        passed = {"id": 1, "status": "completed", "conclusion": "success", "name": "CI", "head_sha": head}
+        failed = passed | {"id": 2, "conclusion": "failure", "head_sha": group, "event": "merge_group"}
+        failed["head_branch"] = f"gh-readonly-queue/main/pr-1-{self.commit}"
+        other = passed | {"id": 3, "event": "merge_group", "head_branch": f"gh-readonly-queue/main/pr-12-{group}"}
+
+        def list_runs(request: WebRequest) -> WebReply:
+            if "event=merge_group" in request.target:
+                return WebReply({"workflow_runs": [failed, other]})
+            return WebReply({"workflow_runs": [failed if group in request.target else passed]})
+
+        self.replies["GET /actions/runs"] = list_runs
+        self.reply(
+            "GET /actions/runs/2/jobs", {"jobs": [{"name": "test", "status": "completed", "conclusion": "failure"}]}
+        )
+        self.reply("GET /actions/jobs/1/logs", {"message": "Not Found"}, 404)
+        self.reply(f"GET /commits/{group}/check-runs", {"check_runs": []})
+        self.reply(f"GET /git/commits/{head}", {"committer": {"date": f"2026-01-01T0{committed_hour}:00:00Z"}})
+        listed = [
+            {"id": hour, "event": event, "created_at": f"2026-01-01T0{hour}:00:00Z", "actor": {"type": "Bot"}}
+            for hour, event in enumerate(events, start=1)
+        ]
+        self.reply("GET /issues/1/events", listed)
+
     def _answer(self, request: WebRequest) -> WebReply:
         try:
             assert request.target.startswith("/api/v3/")
@@ -124,11 +150,21 @@ class GitHubStandIn:
             reply = answer(request)
         elif request.path.endswith("/status"):
             reply = WebReply({"state": "pending", "statuses": []})
+        elif request.path.endswith("/events") and self._is_pull_request(request.path.removesuffix("/events")):
+            reply = WebReply([])
         elif request.path.endswith("/check-runs") and self.bare:
             reply = WebReply({"total_count": 0, "check_runs": []})
         else:
             return self._forward(request)
         return replace(reply, body=self._cloud.complete_reply(request, reply))
+
+    def _is_pull_request(self, issue_path: str) -> bool:
+        """Return whether a path names a pull request as an issue, for which the emulator has no events."""
+        path = issue_path.replace("/issues/", "/pulls/")
+        return (
+            path != issue_path
+            and self._emulator.send("GET", path, b"", f"Bearer {token_of(OWNER)}").status == HTTPStatus.OK
+        )
 
     def _forward(self, request: WebRequest) -> WebReply:
         reply = self._emulator.send(request.method, request.target, request.body, request.headers["authorization"])

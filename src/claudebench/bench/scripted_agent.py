@@ -78,7 +78,7 @@ def main(folder: Path) -> None:
         subprocess.run("git add -A && git commit -qm wip", shell=True, check=False)  # noqa: S602, S607
     while script.waits and not (folder / task["id"]).exists():
         time.sleep(0.02)
-    summary = script.first_summary if script.first_summary and not feedback else script.summary
+    summary = script.first_summary if script.first_summary and feedback in {"", "rejected"} else script.summary
     sys.stdout.write(f"{summary}\n")
 
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from enum import Enum, StrEnum, auto
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NamedTuple, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from claudebench.client.records.change import ChangeAuthor
+from claudebench.client.records.change import ChangeAuthor, FailedRun, LineComment
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import join_names
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from claudebench.client.generated.types import Task
     from claudebench.client.records.change import CodeChange
@@ -48,6 +48,7 @@ MESSAGES_BYTES_MAX = 18_000  # two full summaries, wrapped and with their traile
 FILES_BYTES_MAX = 12_000
 QUESTION_BYTES_MAX = 4_000
 REASON_BYTES_MAX = 1_000
+NAME_BYTES_MAX = 300  # of a failed command or job, and of its address
 SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
 
 REFUSED_CALLS_MAX = 10
@@ -55,9 +56,10 @@ NAMES_SHOWN = 5
 OUTPUT_LINES_SHOWN = 15
 FAILURE_LINES_SHOWN = 15
 FIRST_WORD = re.compile(r"\A\S{0,500}")
-FAILURE_SIGN = re.compile(
-    r"\bnot ok\b|\bFAIL(ED|URE)?\b|\*\*\*Failed|(Error|ERROR|\berror)( [A-Z]+\d+|\[\w+\])?:|[✗✘✕✖]"
-)
+VERDICT_SIGN = re.compile(r"\bnot ok\b|\bFAIL(ED|URE)?\b|\*\*\*Failed|[✗✘✕✖]|^\s*[●\u00d7] ")
+"""How test runners mark a test that has failed."""
+ERROR_SIGN = re.compile(r"(Error|ERROR|\berror)( [A-Z]+\d+|\[\w+\])?:")
+"""How programs mark an error. Tests that pass print such lines too."""
 HARMLESS_LINE = re.compile(r"^\s*(ok|PASS(ED)?|[✓✔])\s|# TODO\b")  # a passing test, or an expected failure in TAP
 
 
@@ -93,13 +95,68 @@ STAGE_LABELS = {
 }
 
 
-class Feedback(TypedDict, total=False):
-    """The reason why a change came back to its agent. Programs receive it as part of the task's JSON."""
+class FeedbackKind(StrEnum):
+    """Why a change has come back to its agent."""
 
-    kind: Literal["conflict", "stopped", "hook failed", "check failed", "push refused"]
-    text: str  # instructions for the agent
-    files: list[str]  # the files with conflicts
-    output: str  # the end of what the check, the hook or the Git host printed, or the screening findings
+    NONE = ""
+    CONFLICT = "conflict"
+    STOPPED = "stopped"  # it seems to have a secret or a huge file, or it changes CI files
+    HOOK_FAILED = "hook failed"
+    CHECK_FAILED = "check failed"
+    PUSH_REFUSED = "push refused"
+    CI_FAILED = "ci failed"
+    REJECTED = "rejected"  # by the user, or on its pull request
+
+
+class Feedback(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that an agent or a user's program receives about a change that has come back.
+
+    Args:
+        text: what has happened and what to do, in our own words.
+        request: the latest rejection, with the reviewers' own words.
+        files: the files with conflicts.
+        failures: the commands and CI jobs that have failed.
+        comments: the reviewers' comments on lines.
+        output: the output of all failures. It is set only in `to_json`, and in records of older versions.
+    """
+
+    kind: FeedbackKind = FeedbackKind.NONE
+    text: str = ""
+    request: str = ""
+    files: list[str] = []
+    failures: list[FailedRun] = []
+    comments: list[LineComment] = []
+    output: str = ""
+
+    def __post_init__(self) -> None:
+        if self.output and not self.failures:
+            msgspec.structs.force_setattr(self, "failures", [FailedRun(output=self.output)])
+            msgspec.structs.force_setattr(self, "output", "")
+
+    def __bool__(self) -> bool:
+        return self.kind is not FeedbackKind.NONE
+
+    def followed_by(self, other: Feedback) -> Feedback:
+        """Return the feedback for one run that must address both. The first one decides the kind."""
+        return Feedback(
+            kind=self.kind or other.kind,
+            text=join_paragraphs(self.text, other.text),
+            request=join_paragraphs(self.request, other.request),
+            files=[*self.files, *other.files],
+            failures=[*self.failures, *other.failures],
+            comments=[*self.comments, *other.comments],
+        )
+
+    def join_output(self) -> str:
+        """Return the output of all failures as one text."""
+        return join_paragraphs(*(failure.output for failure in self.failures))
+
+    def to_json(self, round_: int) -> dict[str, Any]:
+        """Return what a user's program reads."""
+        return {**msgspec.to_builtins(self), "output": self.join_output(), "round": round_}
+
+
+NO_FEEDBACK = Feedback()
 
 
 class ReviewRemarks(NamedTuple):
@@ -174,7 +231,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     request: str = ""
     rejections: int = 0
     instructions_read: int = 0
-    feedback: Feedback = {}
+    feedback: Feedback = NO_FEEDBACK
     findings: list[str] = []
     shown_conflicts: list[str] = []
     failures: int = 0
@@ -198,10 +255,10 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         note = fit(join_paragraphs(self.summary, self.note), SUMMARY_BYTES_MAX)
         return ReviewRemarks(note, tuple(self.refused_calls))
 
-    def enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
+    def enter(self, phase: RoundPhase, feedback: Feedback = NO_FEEDBACK) -> None:
         """Go to a phase, with the reason why the change has come back, if it has."""
         self.phase = phase
-        self.feedback = feedback or {}
+        self.feedback = feedback
 
     def inherit(self, earlier: RoundState) -> None:
         """Continue the conversation, and keep the commit message and the note, of a worktree that was removed."""
@@ -223,7 +280,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     def forget_dropped(self, dropped_revision: int) -> None:
         """Record that the work up to a revision has been taken out of the worktree."""
         self.dropped_revision = dropped_revision
-        self.feedback = {}
+        self.feedback = NO_FEEDBACK
 
     def forget_description(self) -> None:
         """Forget what was written about work that the user has dropped."""
@@ -406,6 +463,18 @@ def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
     return text
 
 
+def fit_failure(failure: FailedRun, mask: Callable[[str], str] = str) -> FailedRun:
+    """Return a failed run within its limits. Masking comes first, because half a secret is not recognised."""
+    return FailedRun(
+        command=fit(mask(failure.command), NAME_BYTES_MAX),
+        workflow=fit(mask(failure.workflow), NAME_BYTES_MAX),
+        job=fit(mask(failure.job), NAME_BYTES_MAX),
+        url=fit(mask(failure.url), NAME_BYTES_MAX),
+        output=fit(mask(failure.output), CHECK_BYTES_MAX, keep_end=True),
+        log_id=fit(failure.log_id, NAME_BYTES_MAX),
+    )
+
+
 def join_paragraphs(*texts: str | None) -> str:
     """Return the texts that are not empty, with an empty line between them."""
     return "\n\n".join(filter(None, texts))
@@ -419,13 +488,19 @@ def keep_last_words(text: str, bytes_max: int) -> str:
 
 def looks_like_failure(line: str) -> bool:
     """Return whether a line of a program's output seems to report a failed test or an error."""
-    return bool(FAILURE_SIGN.search(line)) and not HARMLESS_LINE.search(line)
+    return bool(VERDICT_SIGN.search(line) or ERROR_SIGN.search(line)) and not HARMLESS_LINE.search(line)
+
+
+def select_failures(lines: Sequence[str], count: int) -> list[str]:
+    """Return the most useful failure lines in their order: the first failed tests, and then the first errors."""
+    ranked = sorted(range(len(lines)), key=lambda index: not VERDICT_SIGN.search(lines[index]))
+    return [lines[index] for index in sorted(ranked[:count])]
 
 
 def excerpt_output(output: str, lines_max: int = OUTPUT_LINES_SHOWN, failures_max: int = FAILURE_LINES_SHOWN) -> str:
-    """Return the last lines of a program's output, below the first earlier lines that look like failures."""
+    """Return the last lines of a program's output, below earlier lines that look like failures."""
     lines = output.splitlines()
-    failures = list(filter(looks_like_failure, lines[:-lines_max]))[:failures_max]
+    failures = select_failures(list(filter(looks_like_failure, lines[:-lines_max])), failures_max)
     gap = ["..."] if failures else []
     return "\n".join([*failures, *gap, *lines[-lines_max:]])
 

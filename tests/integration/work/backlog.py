@@ -41,7 +41,7 @@ if [ "$CONVERSATION" ]; then
     printf %s "$PROMPT" > ~/$task.prompt
 fi
 echo $task >> ~/runs
-again() {{ grep -q '"feedback":' ~/$task.json; }}
+again() {{ grep -Eq '"feedback": ?[{{]"kind": ?"(conflict|stopped|hook|check|push)' ~/$task.json; }}
 rejected() {{ grep -q 'rejected in review' ~/$task.json; }}
 started() {{ [ $(wc -l < ~/runs) -ge $1 ]; }}
 landed() {{ git log {LANDED} | grep -q "Task: $1 "; }}

@@ -214,7 +214,7 @@ async def test_feedback_is_kept_in_any_state(ledger: Ledger, pulls: PullLedger) 
         await pulls.deliver(n, comments=[{"path": "a.py", "line": 1, "text": text}])
         return await pulls.states(n)
 
-    await pulls.deliver(n, "ci", output="1 failed")
+    await pulls.deliver(n, "ci", failures=[{"job": "test", "output": "1 failed"}])
     await pulls.start(n)
     assert await review("runs") == ["ready"]
     await pulls.start(n)
@@ -228,7 +228,7 @@ async def test_feedback_is_kept_in_any_state(ledger: Ledger, pulls: PullLedger) 
 
     change = await pulls.change(n)
     assert [comment.text for comment in change.review_comments] == ["runs", "failed", "asks", "taken over"]
-    assert change.review_output == "1 failed"
+    assert [(failure.job, failure.output) for failure in change.review_failures] == [("test", "1 failed")]
 
 
 @pytest.mark.parametrize("is_split", [False, True])

@@ -24,6 +24,7 @@ REVISION_MAX = 1_000_000_000
 LINE_COMMENTS_MAX = 100  # that wait for one revision
 LINE_COMMENT_TEXT_MAX = 4_000  # characters
 LINE_COMMENT_CODE_MAX = 500
+RANGE_CODE_MAX = 2_000  # of a comment on several lines
 ONLY_LINE_COMMENTS = "See the line comments."  # the reason of a rejection without an overall comment
 
 ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "12 hexadecimal digits"})]
@@ -70,14 +71,29 @@ class ScreeningFinding(msgspec.Struct, frozen=True, kw_only=True):
         return f"{place} has {self.kind}"
 
 
-class LineComment(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A reviewer's comment on one line of a diff."""
+class LineComment(
+    msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True, forbid_unknown_fields=True
+):
+    """A reviewer's comment on a line of a diff, or on the lines from `start_line` to `line`."""
 
     path: Annotated[str, Meta(min_length=1, max_length=4_096, description="The file's path in the repository")]
     line: Annotated[int, Meta(ge=0, le=2**32, description="The line's number; 0 for the whole file")]
+    start_line: Annotated[int, Meta(ge=0, le=2**32, description="The first of several lines; otherwise 0")] = 0
     side: Annotated[Literal["old", "new"], Meta(description="`old` for a line that the change deletes")] = "new"
-    code: Annotated[str, Meta(description="The line's content; a long one is shortened")] = ""
+    code: Annotated[str, Meta(description="The content of the lines. Long code is shortened")] = ""
     text: Annotated[str, Meta(min_length=1, max_length=LINE_COMMENT_TEXT_MAX, description="The comment")]
+
+
+class FailedRun(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """A CI job that has failed, or a command such as the check. All of its texts are untrusted."""
+
+    command: Annotated[str, Meta(description="The command, or a hook's title. Empty for a CI job")] = ""
+    workflow: Annotated[str, Meta(description="The job's workflow, if it has one")] = ""
+    job: Annotated[str, Meta(description="The name of the CI job")] = ""
+    url: Annotated[str, Meta(description="The job's web page")] = ""
+    output: Annotated[str, Meta(description="The log's end, below earlier lines that look like failures")] = ""
+    log_id: Annotated[str, Meta(description="Identifies the whole log in the clone that has stored it")] = ""
+    log_file: Annotated[str, Meta(description="The path of the whole log, while a program runs")] = ""
 
 
 class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
@@ -91,6 +107,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         batch: the tasks that were checked together, if there were several. Only their combined result was checked.
         hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
         is_hook: whether a commit hook ran instead of the check. `command` is then the hook's title.
+        log_id: after a failure, identifies the whole output in the clone where it ran.
     """
 
     state: Literal["passed", "failed", "unchecked"]
@@ -103,6 +120,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     hooks: list[str] = []
     has_tests: bool = False
     is_hook: bool = False
+    log_id: str = ""
 
     def __post_init__(self) -> None:
         if self.command.startswith(old_sentences.HOOK_TITLES):
@@ -112,6 +130,11 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     def has_failed(self) -> bool:
         """Whether the check ran and failed."""
         return self.state == "failed"
+
+    @property
+    def failed_run(self) -> FailedRun:
+        """The result as a part of feedback."""
+        return FailedRun(command=self.command, output=self.output, log_id=self.log_id)
 
 
 class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
@@ -252,7 +275,9 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     review_comments: Annotated[
         list[LineComment], Meta(description="The line comments on the revision that was last rejected. Lists omit them")
     ] = []
-    review_output: Annotated[str, Meta(description="The CI log of that revision, if it has failed. Lists omit it")] = ""
+    review_failures: Annotated[
+        list[FailedRun], Meta(description="What has failed on that revision's pull request. Lists omit it")
+    ] = []
     updated_at: str = ""
 
     @property

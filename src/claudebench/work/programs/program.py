@@ -35,7 +35,7 @@ class Assignment(NamedTuple):
         needs_report: whether an agent is asked for its report if it stops without one.
         sandbox: the sandbox in which the program runs, if any.
         task_json: what a command of the user reads on stdin, by default `task`. It has the task as the server sent it.
-            In a worktree, it also has `dependencies`, and `feedback` after the first round.
+            In a worktree, it also has `dependencies`, and `feedback` if the change has come back.
     """
 
     task: Task

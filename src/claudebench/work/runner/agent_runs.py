@@ -40,6 +40,7 @@ from claudebench.work.programs.recovery import RunRecovery
 from claudebench.work.programs.runner import TaskInterrupted
 from claudebench.work.progress import ProgressKind
 from claudebench.work.runner.changed_files import reporting_changed_files
+from claudebench.work.runner.feedback import describe_rejection, lend_logs
 from claudebench.work.runner.prompts import (
     IN_PULL_REQUEST,
     DependencySummary,
@@ -53,7 +54,7 @@ from claudebench.work.worktrees.personal_instructions import lend_instructions
 
 if TYPE_CHECKING:
     from claudebench.client.generated.types import Task
-    from claudebench.work.model import RoundState
+    from claudebench.work.model import Feedback, RoundState
     from claudebench.work.programs.program import Ending, Program
     from claudebench.work.runner.attempt import CodingAttempt
     from claudebench.work.worktrees.worktrees import Worktree
@@ -220,7 +221,7 @@ async def _run_program(
     """
     job = attempt.job
     state = worktree.state
-    briefing, task_json = await _read_task(attempt, state)
+    briefing, task_json = await _read_task(attempt)
     task = briefing.task
     previous = copy(state)
     conversation = state.conversation if is_same_agent(previous.agent, program.name) else ""
@@ -231,7 +232,11 @@ async def _run_program(
     # Without a prompt, an agent that the program starts gets all instructions from its hooks.
     code = secrets.token_hex(CODE_BYTES) if program.reads_prompt else ""
     await attempt.track_instructions("start", number=last_number(task), code=code)
-    briefing = briefing._replace(is_interrupted=is_interrupted)
+    await lend_instructions(worktree.files)
+    feedback = await _collect_feedback(attempt, worktree, task, is_resumed=bool(conversation))
+    if feedback:
+        task_json["feedback"] = feedback.to_json(round_=state.failures + 1)
+    briefing = briefing._replace(feedback=feedback, is_interrupted=is_interrupted)
     prompt = write_prompt(briefing, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     save_conversation = partial(_save_conversation, worktree)
@@ -245,7 +250,6 @@ async def _run_program(
     stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING
     attempt.show_stage(stage, program.name)
     job.note(f"{program.name} starts {stage.label}")
-    await lend_instructions(worktree.files)
     environment = worktree.environment
     if attempt.repository.checker.is_exclusive:
         environment["CLAUDEBENCH_EXCLUSIVE_CHECK"] = "1"
@@ -280,6 +284,14 @@ async def _run_program(
     return ending
 
 
+async def _collect_feedback(attempt: CodingAttempt, worktree: Worktree, task: Task, *, is_resumed: bool) -> Feedback:
+    """Return all that the next run must address, and lend it the whole logs."""
+    state = worktree.state
+    is_known = is_resumed and state.rejections == attempt.change.rejections
+    rejection = describe_rejection(task, attempt.change, is_known=is_known)
+    return await lend_logs(state.feedback.followed_by(rejection), worktree.files, attempt.job.mask)
+
+
 def _undo_run(worktree: Worktree, previous: RoundState) -> None:
     """Forget a run whose prompt no model has read. The earlier conversation is then the one to resume."""
     worktree.state.begin_run(previous.agent, previous.conversation, has_preset=previous.has_preset)
@@ -299,7 +311,7 @@ def _save_conversation(worktree: Worktree, conversation: str) -> None:
     worktree.save_state()
 
 
-async def _read_task(attempt: CodingAttempt, state: RoundState) -> tuple[TaskBriefing, dict[str, Any]]:
+async def _read_task(attempt: CodingAttempt) -> tuple[TaskBriefing, dict[str, Any]]:
     """Return the task as it is now, for a prompt and as the JSON that a command of the user receives.
 
     Only the worker's user and the task's creator may instruct the agent, so other members' texts are left out.
@@ -326,11 +338,7 @@ async def _read_task(attempt: CodingAttempt, state: RoundState) -> tuple[TaskBri
             whole = await server.task.get(task.parent_id)
             parent = ParentSummary(whole.id, whole.text, whole.description or "")
             task_json["parent"] = parent
-    if state.feedback:
-        task_json["feedback"] = {**state.feedback, "round": state.failures + 1}
-    if attempt.change.awaits_revision and attempt.change.review_comments:
-        task_json["reviewComments"] = attempt.change.review_comments
-    return TaskBriefing(task, dependencies, parent, state.feedback), msgspec.to_builtins(task_json)
+    return TaskBriefing(task, dependencies, parent), msgspec.to_builtins(task_json)
 
 
 def _describe_dependency(task: Task, trusted_members: set[str]) -> DependencySummary:

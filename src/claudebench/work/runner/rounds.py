@@ -32,8 +32,10 @@ from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import (
+    NO_FEEDBACK,
     QUESTION_BYTES_MAX,
     REASON_BYTES_MAX,
+    FeedbackKind,
     ReviewRemarks,
     Revision,
     RoundPhase,
@@ -46,7 +48,12 @@ from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
 from claudebench.work.progress import LABELS, ProgressKind
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
-from claudebench.work.runner.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
+from claudebench.work.runner.feedback import (
+    describe_conflict,
+    describe_failure,
+    describe_hook_failure,
+    describe_refusal,
+)
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
 from claudebench.work.runner.screening import (
     CI_INSTRUCTIONS,
@@ -76,11 +83,11 @@ SHARED_REPAIRS_MAX = 2  # after this many, other changes wait until the next rep
 SUBMISSIONS_MAX = 20  # in one attempt; then the task lets the others finish first
 CONFLICT_DELAY_S = 60
 FEEDBACK_KINDS = {
-    "conflict": ProgressKind.CONFLICT,
-    "stopped": ProgressKind.STOPPED,
-    "hook failed": ProgressKind.HOOK_FAILED,
-    "check failed": ProgressKind.CHECK_FAILED,
-    "push refused": ProgressKind.PUSH_REFUSED,
+    FeedbackKind.CONFLICT: ProgressKind.CONFLICT,
+    FeedbackKind.STOPPED: ProgressKind.STOPPED,
+    FeedbackKind.HOOK_FAILED: ProgressKind.HOOK_FAILED,
+    FeedbackKind.CHECK_FAILED: ProgressKind.CHECK_FAILED,
+    FeedbackKind.PUSH_REFUSED: ProgressKind.PUSH_REFUSED,
 }
 
 
@@ -136,7 +143,7 @@ class TaskRounds:
             await self._prepare_next_round(verdict, revision.snapshot)
         raise TaskInterrupted(f"its change had {SUBMISSIONS_MAX} conflicts in a row", CONFLICT_DELAY_S)
 
-    def _enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
+    def _enter(self, phase: RoundPhase, feedback: Feedback = NO_FEEDBACK) -> None:
         self._interrupted = ""
         self._state.enter(phase, feedback)
         self._worktree.save_state()
@@ -208,9 +215,9 @@ class TaskRounds:
                 await attempt.update_change(attempt.change.state, repairs=0)
                 raise AskUser(
                     f"The change has been repaired {REPAIRS_MAX} times, and needs another repair "
-                    f"({self._state.feedback.get('kind')}). Answer to let the agent continue, or cancel the task."
+                    f"({self._state.feedback.kind}). Answer to let the agent continue, or cancel the task."
                 )
-            conflicts = self._state.feedback.get("files")
+            conflicts = self._state.feedback.files
             reason = fit(f"has a conflict in {list_names(conflicts)}", REASON_BYTES_MAX) if conflicts else ""
             await attempt.update_change(ChangeState.WORKING, reason=reason, is_repair=is_repair or bool(conflicts))
             self._evicted_author = None
@@ -233,7 +240,7 @@ class TaskRounds:
         conflicts = sorted({*conflicts, *self._worktree.adopt_conflicts(base.conflicts)})
         self._evicted = []
         feedback = describe_conflict(conflicts, earlier=self._state.feedback)
-        is_reported = feedback["files"] == self._state.feedback.get("files")  # the agent has left their markers
+        is_reported = feedback.files == self._state.feedback.files  # the agent has left their markers
         if conflicts and not is_reported:
             phase = RoundPhase.WRITE if self._state.phase is RoundPhase.WRITE else RoundPhase.REPAIR
             self._enter(phase, feedback)
@@ -468,7 +475,7 @@ class TaskRounds:
             text = self._back_with_agent
             if not state.is_from_user:
                 text += f", round {state.failures + 1} of {ROUNDS_MAX}"
-            self._attempt.report(FEEDBACK_KINDS[feedback["kind"]], text)
+            self._attempt.report(FEEDBACK_KINDS[feedback.kind], text)
             return
         # A retry of the task gets all rounds and repairs again.
         state.failures = 0

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.client.records.change import ChangeState
+from claudebench.client.records.change import ChangeState, FailedRun
 from claudebench.client.worker.job import AskUser
 from claudebench.work.merge_queue.risks.rules import is_ci_file
-from claudebench.work.model import list_names
+from claudebench.work.model import Feedback, FeedbackKind, list_names
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.client.records.change import ChangeRecord, CodeChange, ScreeningFinding
-    from claudebench.work.model import Feedback, Revision, RoundState, Snapshot
+    from claudebench.work.model import Revision, RoundState, Snapshot
     from claudebench.work.runner.attempt import CodingAttempt
 
 INSTRUCTIONS = """\
 Your change has not landed yet, because it seems to have a secret or a huge file. Remove each one. Read a secret from \
 the environment or from an ignored file, and use a placeholder in examples. Never quote it in your report. \
 If the commit message has it, report a new one. Earlier commits in this directory are not pushed. If a finding is a \
-false alarm, do not disguise it: leave it, and the user will decide. The findings:"""
+false alarm, do not disguise it: leave it, and the user will decide."""
 CI_INSTRUCTIONS = """\
 Your change has not landed yet, because it changes CI files, which only the user can allow. Follow the latest answer \
-in the comments. If the task still needs these edits, leave them, and the user will be asked again. The files:"""
+in the comments. If the task still needs these edits, leave them, and the user will be asked again."""
 
 
 class ChangeStopped(AskUser):
@@ -79,14 +79,14 @@ async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: R
 def is_allowed(state: RoundState, change: ChangeRecord) -> bool:
     """Return whether finished work came back only for findings that the user has allowed since."""
     allowed = {finding.fingerprint for finding in change.allowed}
-    is_stopped = state.feedback.get("kind") == "stopped" and not state.is_unfinished
+    is_stopped = state.feedback.kind is FeedbackKind.STOPPED and not state.is_unfinished
     return is_stopped and allowed.issuperset(state.findings)
 
 
 def describe_findings(findings: Sequence[ScreeningFinding], instructions: str = INSTRUCTIONS) -> Feedback:
     """Return the feedback for the agent."""
     output = "\n".join(f"- {finding}" for finding in findings)
-    return {"kind": "stopped", "text": instructions, "files": [], "output": output}
+    return Feedback(kind=FeedbackKind.STOPPED, text=instructions, failures=[FailedRun(output=output)])
 
 
 def write_ci_question(task_id: str, findings: Sequence[ScreeningFinding]) -> str:

@@ -6,7 +6,15 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from claudebench.client.worker.job import AskUser, FailTask
-from claudebench.work.model import SHORT_BYTES_MAX, TAKEN_OVER, excerpt_output, fit, list_names, quote_output
+from claudebench.work.model import (
+    SHORT_BYTES_MAX,
+    TAKEN_OVER,
+    FeedbackKind,
+    excerpt_output,
+    fit,
+    list_names,
+    quote_output,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -15,11 +23,13 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.worktrees import Worktree
 
 PROBLEMS = {
-    "conflict": "it conflicts with newer work. Resolve the markers in {files}.",
-    "stopped": "it seems to have a secret or a huge file. For a false alarm, type `claudebench review allow {id}`.",
-    "hook failed": "a commit hook refuses it.",
-    "check failed": "the check fails.",
-    "push refused": "the Git host refuses it.",
+    FeedbackKind.CONFLICT: "it conflicts with newer work. Resolve the markers in {files}.",
+    FeedbackKind.STOPPED: (
+        "it seems to have a secret or a huge file. For a false alarm, type `claudebench review allow {id}`."
+    ),
+    FeedbackKind.HOOK_FAILED: "a commit hook refuses it.",
+    FeedbackKind.CHECK_FAILED: "the check fails.",
+    FeedbackKind.PUSH_REFUSED: "the Git host refuses it.",
 }
 
 
@@ -39,9 +49,9 @@ def returning_to_user(worktree: Worktree) -> Iterator[None]:
 
 def describe_return(task_id: str, feedback: Feedback) -> str:
     """Return why the user's work has not landed. The feedback's own text is written for an agent."""
-    problem = PROBLEMS.get(feedback.get("kind", ""), "the task has new instructions.")
-    problem = problem.format(id=task_id, files=list_names(feedback.get("files", [])))
-    output = fit(excerpt_output(feedback.get("output", "")), SHORT_BYTES_MAX, keep_end=True)
+    problem = PROBLEMS.get(feedback.kind, "the task has new instructions.")
+    problem = problem.format(id=task_id, files=list_names(feedback.files))
+    output = fit(excerpt_output(feedback.join_output()), SHORT_BYTES_MAX, keep_end=True)
     return quote_output(f"The work has not landed, because {problem}", output)
 
 

@@ -14,10 +14,13 @@ from claudebench.work.model import CHECK_BYTES_MAX, keep_last_words
 from claudebench.work.programs.process import run_program
 from claudebench.work.worktrees.check_summary import SummarySearch, shows_tests
 from claudebench.work.worktrees.failure_lines import FailureLines
+from claudebench.work.worktrees.failure_logs import LOG_BYTES_MAX, mark_missing_start
 from claudebench.work.worktrees.plain_output import PlainOutput
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
+
+    from claudebench.work.worktrees.failure_logs import FailureLogs
 
 NOT_FOUND = 127  # the shell's exit code for an unknown command
 NOT_FOUND_HINT = (
@@ -29,16 +32,17 @@ NOT_FOUND_HINT = (
 class SetupFailed(Exception):
     """The setup failed in a worktree that has no change. `output` is the end of what it printed."""
 
-    def __init__(self, command: str, output: str, *, timed_out: bool = False) -> None:
+    def __init__(self, command: str, output: str, *, timed_out: bool = False, log_id: str = "") -> None:
         super().__init__(f"the setup `{command}` failed")
         self.command = command
         self.output = output
         self.timed_out = timed_out
+        self.log_id = log_id
 
     @property
     def result(self) -> CheckResult:
         """The failure as the result of a check."""
-        return CheckResult("failed", self.command, output=self.output, timed_out=self.timed_out)
+        return CheckResult("failed", self.command, output=self.output, timed_out=self.timed_out, log_id=self.log_id)
 
 
 class CheckAborted(Exception):
@@ -52,14 +56,15 @@ async def run_shell(
     lock: int,
     on_output: Callable[[bytes], None],
     *,
+    logs: FailureLogs,
     mount_options: Sequence[str] | None = None,
 ) -> CheckResult:
     """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it.
 
     `lock` is a lock's file descriptor, which stays open until all these processes have ended.
-    With `mount_options`, it runs in a sandbox.
+    With `mount_options`, it runs in a sandbox. After a failure, `logs` gets the whole output.
     """
-    plain = PlainOutput(CHECK_BYTES_MAX)
+    plain = PlainOutput(LOG_BYTES_MAX)
     summary = SummarySearch()
     failures = FailureLines()
     began_s = monotonic()
@@ -91,12 +96,14 @@ async def run_shell(
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
     summary.add(plain.finish())
-    output = keep_last_words(plain.tail.decode(errors="replace"), CHECK_BYTES_MAX).strip()
+    output = keep_last_words(plain.tail[-CHECK_BYTES_MAX:].decode(errors="replace"), CHECK_BYTES_MAX).strip()
     has_tests = summary.has_found or shows_tests(output)
-    if code:
-        output = failures.put_above(output)
     seconds = round(monotonic() - began_s, 1)
-    return CheckResult("failed" if code else "passed", command, seconds, output, timed_out, has_tests=has_tests)
+    if not code:
+        return CheckResult("passed", command, seconds, output, has_tests=has_tests)
+    output = failures.put_above(output, CHECK_BYTES_MAX)
+    log_id = logs.save(mark_missing_start(bytes(plain.tail)))
+    return CheckResult("failed", command, seconds, output, timed_out, has_tests=has_tests, log_id=log_id)
 
 
 def reserve_port(preferred: int) -> socket.socket:

@@ -32,6 +32,7 @@ from claudebench.work.programs.sandbox.sandbox import Sandbox, sandbox_folder
 from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
+from claudebench.work.worktrees.failure_logs import FailureLogs
 from claudebench.work.worktrees.private_settings import private_settings
 from claudebench.work.worktrees.python_overlay import PythonOverlay, plan_overlay
 from claudebench.work.worktrees.shared_files import relocate, unshare
@@ -81,7 +82,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
         task_files: while the setup runs, the files that the task had changed before. Otherwise None.
         setup_files: the files that the setup created or changed, each with its stamp (size and ctime) and digest.
         included: the files that were copied from the user's checkout.
-        lent_files: the copies of the user's instructions that an agent's run got, each with its digest.
+        lent_files: the user's instructions and the logs that an agent's run got, each with its digest.
         conflicts: the files that had a conflict, and may still have markers.
         port: the value of `PORT` for the worktree's programs.
         is_trimmed: whether its dependencies and caches have been deleted since the last setup.
@@ -427,11 +428,14 @@ class WorktreeDirectory:
         mounts: Sequence[Mount] = (),
     ) -> CheckResult:
         """Run a shell command. If the worktree has a sandbox, it runs in there, with the additional `mounts`."""
+        logs = FailureLogs(self.checkout.common_dir)
         if not self.sandbox:
-            return await run_shell(command, environment, timeout_s, self.lock, on_output)
+            return await run_shell(command, environment, timeout_s, self.lock, on_output, logs=logs)
         access = await self.sandbox.prepare(environment, command.partition(" ")[0], can_move_refs=True)
         async with self.sandbox.mounted([*access.mounts, *mounts]) as options:
-            return await run_shell(command, access.variables, timeout_s, self.lock, on_output, mount_options=options)
+            return await run_shell(
+                command, access.variables, timeout_s, self.lock, on_output, logs=logs, mount_options=options
+            )
 
     async def set_up(
         self, digest: str, included: list[str], task_files: list[str], on_output: Callable[[bytes], None]
@@ -461,7 +465,7 @@ class WorktreeDirectory:
         setup_files = await asyncio.to_thread(self.stamp_files, [file.path for file in listed], work)
         if result and result.state == "failed":
             self.save(task_files=None, setup_files=setup_files)
-            raise SetupFailed(project.setup, result.output, timed_out=result.timed_out)
+            raise SetupFailed(project.setup, result.output, timed_out=result.timed_out, log_id=result.log_id)
         stale = self.record.stale_manifests
         if result:  # it cannot have installed what the agent has yet to resolve
             stale = [path for path in stale if self.has_markers(path)]

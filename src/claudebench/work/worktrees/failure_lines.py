@@ -6,13 +6,12 @@ import re
 
 import msgspec
 
-from claudebench.work.model import CHECK_BYTES_MAX, fit, keep_last_words, looks_like_failure
+from claudebench.work.model import VERDICT_SIGN, fit, keep_last_words, looks_like_failure, select_failures
 
 LINES_MAX = 20
 LINE_BYTES_MAX = 200
-ALL_LINES_BYTES_MAX = CHECK_BYTES_MAX // 2
 SEARCHED_BYTES_MAX = 2_000  # of one line
-FAILURE_WORDS = (b"not ok", b"fail", b"error", *(sign.encode() for sign in "✗✘✕✖"))
+FAILURE_WORDS = (b"not ok", b"fail", b"error", *(sign.encode() for sign in "✗✘✕✖●\u00d7"))
 """Each failure line has one of these. Most output has none, and then needs no search line by line."""
 LAST_WORD = re.compile(r"(?<!\S)\S*\Z")
 EARLIER_HEADING = "[ClaudeBench: selected lines from the earlier output]"
@@ -20,14 +19,15 @@ END_HEADING = "[ClaudeBench: the end of the output]"
 
 
 class FailureLines:
-    """The first lines of a program's output that look like failures."""
+    """The first lines of a program's output that name a failed test, and the first that report an error."""
 
     def __init__(self) -> None:
         self._lines: list[str] = []
+        self._verdict_count = 0
 
     def add(self, lines: bytes) -> None:
         """Search complete lines of plain text."""
-        if len(self._lines) >= LINES_MAX:
+        if self._verdict_count >= LINES_MAX:
             return
         lowered = lines.lower()
         if not any(word in lowered for word in FAILURE_WORDS):
@@ -37,22 +37,41 @@ class FailureLines:
             if looks_like_failure(text):
                 self._keep(_shorten(text))
 
-    def put_above(self, end: str) -> str:
-        """Return the output's end below the failures that it lacks, in at most `CHECK_BYTES_MAX` bytes of JSON."""
-        if not self._list_missing(end):
+    def put_above(self, output: str, bytes_max: int) -> str:
+        """Return the output's end below the failures that it lacks, in at most `bytes_max` bytes of JSON."""
+        end = keep_last_words(output, bytes_max).strip()
+        lines = self._select(bytes_max // 2)
+        if not _list_missing(lines, end):
             return end
         # The lines take the place of the start of `end`, which can have further failures.
-        shorter = keep_last_words(end, CHECK_BYTES_MAX - _size(_frame(self._lines)))
-        return _frame(self._list_missing(shorter)) + shorter
+        shorter = keep_last_words(end, bytes_max - _size(_frame(lines)))
+        return _frame(_list_missing(lines, shorter)) + shorter
 
     def _keep(self, line: str) -> None:
-        has_room = len(self._lines) < LINES_MAX and _size(_frame([*self._lines, line])) <= ALL_LINES_BYTES_MAX
-        if has_room and line not in self._lines:
+        is_verdict = bool(VERDICT_SIGN.search(line))
+        count = self._verdict_count if is_verdict else len(self._lines)
+        if count < LINES_MAX and line not in self._lines:
             self._lines.append(line)
+            self._verdict_count += is_verdict
 
-    def _list_missing(self, end: str) -> list[str]:
-        present = {_shorten(_decode(line)) for line in end.encode().splitlines()}
-        return [line for line in self._lines if line not in present]
+    def _select(self, bytes_max: int) -> list[str]:
+        for count in range(LINES_MAX, 0, -1):
+            lines = select_failures(self._lines, count)
+            if _size(_frame(lines)) <= bytes_max:
+                return lines
+        return []
+
+
+def excerpt_log(log: str, bytes_max: int) -> str:
+    """Return the same excerpt of a complete log that a check's output gets while it arrives."""
+    failures = FailureLines()
+    failures.add(log.encode())
+    return failures.put_above(log, bytes_max)
+
+
+def _list_missing(lines: list[str], end: str) -> list[str]:
+    present = {_shorten(_decode(line)) for line in end.encode().splitlines()}
+    return [line for line in lines if line not in present]
 
 
 def _decode(line: bytes) -> str:

@@ -1,4 +1,4 @@
-"""Lends an agent the instructions that the user keeps out of Git, such as `CLAUDE.local.md`.
+"""Lends an agent the instructions that the user keeps out of Git, such as `CLAUDE.local.md`, and failures' logs.
 
 The copies are removed before the work is saved. So no commit, hook or check sees them, and each run gets the current
 text.
@@ -27,6 +27,8 @@ NAMES = frozenset({"AGENTS.md", "AGENTS.override.md", "CLAUDE.md", "CLAUDE.local
 PATHS = (".claude/CLAUDE.md", ".claude/rules/*.md", ".github/copilot-instructions.md", ".github/instructions/*.md")
 """The files that they read at the top of a repository, as Git's pathspecs."""
 FILES_MAX = 200
+LOG_FOLDER = ".claudebench-logs"
+LOG_IGNORE_RULES = b"# ClaudeBench removes this folder after the run.\n*\n"
 
 
 async def lend_instructions(files: WorktreeDirectory) -> None:
@@ -35,10 +37,30 @@ async def lend_instructions(files: WorktreeDirectory) -> None:
     remove_instructions(files)
     missing = [name for name in names if _has_room(files, name)]
     texts = {name: text for name in missing if (text := _read(files.checkout, name))}
+    _lend(files, texts)
+
+
+def lend_log(files: WorktreeDirectory, name: str, log: str) -> str:
+    """Add a log to the files of `lend_instructions`. Return its path, or '' if the worktree has no room for it.
+
+    It lies in the agent's own folder, because sandboxes and some agents allow no reading elsewhere.
+    """
+    folder = Path(files.record.state.folder, LOG_FOLDER)
+    path = str(folder / name)
+    rules = str(folder / ".gitignore")
+    if not _has_room(files, path):
+        return ""
+    if _has_room(files, rules):  # so that the agent's own commits lack the log too
+        _lend(files, {rules: LOG_IGNORE_RULES})
+    _lend(files, {path: log.encode()})
+    return str(files.path / path) if (files.path / path).is_file() else ""
+
+
+def _lend(files: WorktreeDirectory, texts: Mapping[str, bytes]) -> None:
     if not texts:
         return
     # The record comes first, so that the next attempt removes the copies if this worker is killed.
-    files.save(lent_files={name: _digest(text) for name, text in texts.items()})
+    files.save(lent_files=files.record.lent_files | {name: _digest(text) for name, text in texts.items()})
     for name, text in texts.items():
         copy = files.path / name
         with suppress(FileExistsError, NotADirectoryError):  # the worktree has a file in place of the folder
@@ -58,6 +80,9 @@ def remove_instructions(files: WorktreeDirectory) -> list[str]:
         if _digest(read_small(copy) or b"") != digest:
             edited.append(name)
         copy.unlink()
+        if copy.parent.name == LOG_FOLDER:
+            with suppress(OSError):  # it has further files
+                copy.parent.rmdir()
     files.save(lent_files={})
     return edited
 

@@ -21,7 +21,7 @@ class PlainOutput:
     """A program's output as it arrives. `tail` has at most `bytes_max` bytes of its last complete lines."""
 
     def __init__(self, bytes_max: int) -> None:
-        self.tail = b""
+        self.tail = bytearray()
         self._bytes_max = bytes_max
         self._incomplete_line = b""
 
@@ -30,7 +30,8 @@ class PlainOutput:
         complete, line_break, rest = (self._incomplete_line + output).rpartition(b"\n")
         self._incomplete_line = rest[-LINE_BYTES_MAX:]
         lines = to_plain_text(complete + line_break)
-        self.tail = (self.tail + lines)[-self._bytes_max :]
+        self.tail += lines
+        del self.tail[: -self._bytes_max]
         return lines
 
     def finish(self) -> bytes:

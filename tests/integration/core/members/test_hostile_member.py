@@ -13,7 +13,6 @@ from tests.support.sample_tasks import make_job
 from claudebench.client.records.change import ChangeRecord
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.testing.conditions import eventually
-from claudebench.work.model import RoundState
 from claudebench.work.runner.agent_runs import _read_task
 
 if TYPE_CHECKING:
@@ -132,7 +131,7 @@ async def test_the_prompt_has_no_text_of_a_member_who_imported_the_list_first(te
         job=job, programs=SimpleNamespace(server=ForwardedCommands(team.agents.call)), change=ChangeRecord(id="0" * 12)
     )
 
-    _, task = await _read_task(attempt, RoundState())
+    _, task = await _read_task(attempt)
 
     assert task["dependencies"] == [{"id": "t-1", "text": "(a task of another user)", "summary": ""}]
 

@@ -11,7 +11,7 @@ from tests.support.sample_changes import PULL_URL, add_pull_request
 
 from claudebench.cli.commands.task import print_explanation
 from claudebench.client.generated.types import TaskExplanation
-from claudebench.client.records.change import LineComment
+from claudebench.client.records.change import FailedRun, LineComment
 from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestState
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.open_tasks import expects_task
@@ -74,11 +74,12 @@ async def test_huge_feedback_is_delivered(team: Team) -> None:
     user = (await team.add("ada")).person
     record = await add_pull_request(user)
     comments = [LineComment(path="src/a.py", line=line, text="µ " * 3_000) for line in range(300)]
-    huge = replace(REVIEW, reason="µ " * 600_000, output="\ud800 " * 600_000 + "1 failed", comments=comments)
+    failures = [FailedRun(job="µ" * 9_000, output="\ud800 " * 60_000 + "1 failed")] * 30
+    huge = replace(REVIEW, reason="µ " * 600_000, failures=failures, comments=comments)
 
     assert await PullRequestRecords(ForwardedCommands(user.call)).deliver(record.series, huge) == "delivered"
     change = await user.call("change.get", id="t-1")
     instruction = (await user.call("task.get", id="t-1"))["comments"][0]["text"]
-    assert change["reviewOutput"].endswith("1 failed")
+    assert change["reviewFailures"][0]["output"].endswith("1 failed")
     assert f'On "src/a.py", line {len(change["reviewComments"])}: µ' in instruction
     assert "line comments did not fit" in instruction

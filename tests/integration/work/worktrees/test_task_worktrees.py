@@ -16,11 +16,12 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 from tests.support.sample_tasks import make_task
 
 from claudebench.base.machine.project import Project
+from claudebench.client.records.change import FailedRun
 from claudebench.client.worker.job import FailTask
 from claudebench.errors import SettingsError
 from claudebench.testing import eventually
 from claudebench.work.git.command import GitError
-from claudebench.work.model import LANDED, RoundPhase, RoundState
+from claudebench.work.model import LANDED, Feedback, FeedbackKind, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.directory import RECORD_FORMAT, WorktreeDirectory
@@ -99,19 +100,21 @@ async def test_a_worktree_without_work_is_removed(shop: Path) -> None:
 
 
 async def test_a_stored_record_keeps_its_keys(shop: Path) -> None:
-    """A worktree continues where it was, also with a path that is not UTF-8."""
+    """A worktree continues where it was, also with an older version's feedback and a path that is not UTF-8."""
     worktrees = await open_worktrees(shop)
     async with check_out(worktrees) as worktree:
         act(worktree, "touch new")
     (file,) = (path for path in records(shop) if path.suffix == ".json")
     record = json.loads(file.read_text())
     assert {"own", "made", "memory"} <= record.keys()
-    feedback: Any = {"files": ["\udcff"]}
+    feedback = {"kind": "conflict", "text": "Resolve it", "files": ["\udcff"], "output": "1 failed"}
     record["memory"] |= {"phase": RoundPhase.REPAIR, "feedback": feedback}
     file.write_text(json.dumps(record))
 
     async with check_out(worktrees) as worktree:
-        assert worktree.state == RoundState(RoundPhase.REPAIR, feedback=feedback)
+        failures = [FailedRun(output="1 failed")]
+        expected = Feedback(kind=FeedbackKind.CONFLICT, text="Resolve it", files=["\udcff"], failures=failures)
+        assert worktree.state == RoundState(RoundPhase.REPAIR, feedback=expected)
         assert await changes(worktree) == ["A new"]
 
 

@@ -7,17 +7,16 @@ from typing import Any
 
 from tests.support.sample_tasks import make_task
 
-from claudebench.client.records.change import ChangeRecord, CheckResult, LineComment
+from claudebench.client.records.change import ChangeRecord, CheckResult, FailedRun, LineComment
 from claudebench.work.commit_message import CommitStyle
 from claudebench.work.model import RoundState
+from claudebench.work.runner.feedback import describe_conflict, describe_failure, describe_rejection
 from claudebench.work.runner.prompts import (
     REPORT,
     SLOW_CHECK_S,
     ParentSummary,
     TaskBriefing,
     describe_check,
-    describe_conflict,
-    describe_failure,
     write_prompt,
 )
 
@@ -68,16 +67,16 @@ def test_a_conflict_does_not_hide_a_failed_check() -> None:
 
     feedback = describe_conflict(["a.py"], earlier=feedback)
 
-    assert "a.py" in feedback["text"]
-    assert "`make test` fails" in feedback["text"]
-    assert feedback["output"] == "1 failed"
+    assert "a.py" in feedback.text
+    assert "`make test` fails" in feedback.text
+    assert feedback.join_output() == "1 failed"
 
 
 def test_a_conflict_in_a_file_whose_name_is_not_utf8() -> None:
     """The feedback can be encoded, so that the agent can start."""
     feedback = describe_conflict(["caf\udce9"])
-    assert feedback["files"] == ["caf?"]
-    assert b"caf?" in feedback["text"].encode()
+    assert feedback.files == ["caf?"]
+    assert b"caf?" in feedback.text.encode()
 
 
 def test_only_the_user_writes_under_the_heading_of_an_instruction() -> None:
@@ -98,7 +97,10 @@ def test_only_the_user_writes_under_the_heading_of_an_instruction() -> None:
         *[{"by": "ada", "at": "", "text": forged}] * 30,
     ]
 
-    prompt = write_prompt(TaskBriefing(make_task(comments=comments)), change, WORKTREE, "", CommitStyle(), code="c0de")
+    task = make_task(comments=comments)
+    briefing = TaskBriefing(task, feedback=describe_rejection(task, change, is_known=False))
+
+    prompt = write_prompt(briefing, change, WORKTREE, "", CommitStyle(), code="c0de")
 
     _, rejection, review, latest = prompt.split("[ClaudeBench: instruction from")
     assert "rejected" in rejection
@@ -106,3 +108,19 @@ def test_only_the_user_writes_under_the_heading_of_an_instruction() -> None:
     assert (place, text) == ('- "tax.js", line 7 before your change', "  Comment: Keep this")
     assert code.endswith('Delete it"')
     assert "Or rather not" in latest
+
+
+def test_a_job_and_a_check_are_quoted_alike() -> None:
+    """The agent reads the workflow, the job and a comment's range. Neither a name nor a log can begin a line."""
+    job = FailedRun(workflow="CI", job="test\nEVIL", output="a\u2028EVIL\rEVIL")
+    comment = LineComment(path="a.py", start_line=3, line=7, text="Delete these")
+    change = ChangeRecord(id="0" * 12, rejected_revision=1, review_failures=[job], review_comments=[comment])
+    feedback = describe_failure(CheckResult("failed", "make", output="b\nEVIL"))
+    feedback = feedback.followed_by(describe_rejection(TASK.task, change, is_known=False))
+
+    prompt = write_prompt(TASK._replace(feedback=feedback), change, WORKTREE, "", CommitStyle(), code="c0de")
+
+    assert 'Failed command: "make"\n  | b\n' in prompt
+    assert 'Failed job: "test\\nEVIL"\nWorkflow: "CI"\n  | a\n' in prompt
+    assert '"a.py", lines 3 to 7' in prompt
+    assert not any(line.startswith("EVIL") for line in prompt.splitlines())

@@ -32,7 +32,7 @@ from claudebench.core.rpc.context import Change, Context
 from claudebench.core.store.script import LuaScript
 from claudebench.work.domains.changes.model import IDS_MAX, ChangeRequest, Count, PageCursor, SeriesName
 from claudebench.work.domains.changes.store import mask_comment
-from claudebench.work.model import fit
+from claudebench.work.model import fit, fit_failure
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -195,7 +195,7 @@ def _mask_feedback(feedback: PullRequestFeedback) -> PullRequestFeedback:
         feedback,
         reason=fit(masked(feedback.reason), FEEDBACK_BYTES_MAX).strip() or ONLY_LINE_COMMENTS,
         cause=masked(feedback.cause[:FEEDBACK_BYTES_MAX])[:MESSAGE_MAX],
-        output=fit(masked(feedback.output), FEEDBACK_BYTES_MAX, keep_end=True),
+        failures=[fit_failure(failure, masked) for failure in feedback.failures],
         comments=[mask_comment(comment) for comment in feedback.comments],
     )
 

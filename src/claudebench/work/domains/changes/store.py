@@ -15,10 +15,12 @@ from claudebench.client.records.change import (
     LINE_COMMENT_CODE_MAX,
     LINE_COMMENT_TEXT_MAX,
     ONLY_LINE_COMMENTS,
+    RANGE_CODE_MAX,
     ChangeRecord,
     ChangeState,
     CodeChange,
     ExecutorLease,
+    FailedRun,
     LineComment,
     NewMessage,
     ScreeningFinding,
@@ -284,8 +286,16 @@ def _pack_decision(request: model.ChangeRejectRequest | model.ChangeDropRequest,
 
 def mask_comment(comment: LineComment) -> LineComment:
     """Return a line comment without secrets, and within its limits."""
-    code = masked(comment.code[:MESSAGE_MAX])[:LINE_COMMENT_CODE_MAX]  # a secret that is cut first is not recognised
+    code_max = RANGE_CODE_MAX if comment.start_line else LINE_COMMENT_CODE_MAX
+    code = masked(comment.code[: code_max + MESSAGE_MAX])[:code_max]  # a secret that is cut first is not recognised
     return replace(comment, code=code, text=masked(comment.text)[:LINE_COMMENT_TEXT_MAX])
+
+
+def _read_failures(stored: bytes) -> list[FailedRun]:
+    try:
+        return msgspec.msgpack.decode(stored, type=list[FailedRun])
+    except msgspec.DecodeError:  # older versions have stored the logs as one text
+        return [FailedRun(job="CI", output=stored.decode())]
 
 
 def _read_series(packed: bytes) -> SeriesRecord:
@@ -316,7 +326,7 @@ def _read_record(  # noqa: PLR0917 - the members of a script's reply
     if comments:
         record.review_comments = msgspec.msgpack.decode(comments, type=list[LineComment])
     if output:
-        record.review_output = output.decode()
+        record.review_failures = _read_failures(output)
     if details:
         record.details = msgspec.json.decode(details, type=CodeChange)
         record.details.diff = diff.decode() if diff else ""

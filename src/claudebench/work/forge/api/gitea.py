@@ -28,7 +28,13 @@ if TYPE_CHECKING:
 
     from claudebench.client.records.change import CiState
     from claudebench.work.forge.api.http import ForgeToken
-    from claudebench.work.forge.api.model import AuthorRole, ForgeRepository, ForgeReview, ForgeVerdict
+    from claudebench.work.forge.api.model import (
+        AuthorRole,
+        ForgePullRequest,
+        ForgeRepository,
+        ForgeReview,
+        ForgeVerdict,
+    )
 
 PAGE_SIZE = 50  # a site can set a lower limit
 ACTIONS_USER_ID = -2
@@ -46,6 +52,7 @@ CI_STATES: dict[str, CiState] = {
     "skipped": "none",
 }
 CANCELLED = "Has been cancelled"  # Actions reports a cancelled job as a failure with this description
+_TRIGGER = re.compile(r" \((push|pull_request)\)$")  # Actions appends it to a job's name
 _ACTIONS_JOB = re.compile(r"/actions/runs/\d+/jobs/\d+$")
 
 
@@ -104,6 +111,10 @@ class GiteaForge(RestForge):
         statuses = await self._list(f"{self._path}/commits/{segment(commit)}/statuses", RestStatus, sort="leastindex")
         newest = {status.context: status for status in statuses}
         return CiResult(tuple(self._make_job(commit, status) for status in newest.values()))
+
+    async def list_merge_queue_failures(self, pull: ForgePullRequest) -> list[CiJob]:  # noqa: ARG002
+        """Return no job, because Gitea has no merge queue."""
+        return []
 
     async def _list(self, path: str, shape: type[Entry], field: str = "", **query: str) -> list[Entry]:
         """Return the entries on all pages, ordered by id. `field` names the list if the reply is an object.
@@ -219,9 +230,13 @@ class GiteaForge(RestForge):
         job_path = _ACTIONS_JOB.search(url)
         if job_path and url.startswith("/"):
             url = f"{self.repository.url}{job_path[0]}"
+        workflow, separator, name = status.context.partition(" / ")
+        has_workflow = job_path and separator
         return CiJob(
             id=f"{commit}/{status.id}",  # each commit's statuses are numbered from 1
-            name=status.context,
+            key=_TRIGGER.sub("", status.context),
+            name=name if has_workflow else status.context,
+            workflow=workflow if has_workflow else "",
             state="needs_person" if status.description == CANCELLED else state,
             url=url,
             summary=status.description or "",

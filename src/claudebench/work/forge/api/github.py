@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from datetime import datetime  # noqa: TC003 - msgspec reads the annotation
+from dataclasses import replace
+from datetime import datetime
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -28,11 +30,20 @@ if TYPE_CHECKING:
 
     from claudebench.client.records.change import CiState
     from claudebench.work.forge.api.http import ForgeToken
-    from claudebench.work.forge.api.model import AuthorRole, ForgeRepository, ForgeReview, ForgeVerdict
+    from claudebench.work.forge.api.model import (
+        AuthorRole,
+        ForgePullRequest,
+        ForgeRepository,
+        ForgeReview,
+        ForgeVerdict,
+    )
 
 HEADERS = {"Accept": "application/vnd.github+json", "X-GitHub-Api-Version": "2022-11-28"}
 PAGE_SIZE = 100
 APP_PREFIX = "ghs_"  # of the tokens of GitHub Apps and Actions
+QUEUED = "added_to_merge_queue"
+DEQUEUED = "removed_from_merge_queue"
+HUNK_HEADER = re.compile(r"@@ -(?P<old>\d{1,9})\S* \+(?P<new>\d{1,9})")
 VERDICTS: dict[str, ForgeVerdict] = {
     "APPROVED": "approved",
     "CHANGES_REQUESTED": "changes_requested",
@@ -59,8 +70,18 @@ class _TitleChange(msgspec.Struct):
 
 
 class _GitHubEvent(RestEntry, kw_only=True):
+    event: str
+    created_at: datetime
     actor: RestUser | None = None
     rename: _TitleChange | None = None
+
+
+class _CommitSignature(msgspec.Struct):
+    date: datetime
+
+
+class _GitHubCommit(msgspec.Struct):
+    committer: _CommitSignature
 
 
 class _GitHubLineComment(RestComment, kw_only=True):
@@ -69,9 +90,20 @@ class _GitHubLineComment(RestComment, kw_only=True):
     path: str
     line: int | None = None  # None once a later commit has changed the line
     original_line: int | None = None
+    original_start_line: int | None = None
     side: str | None = None
+    start_side: str | None = None
     subject_type: str | None = None
     diff_hunk: str = ""
+
+    def count_lines(self) -> int:
+        """Return how many lines the comment covers on the side on which it ends."""
+        start = self.original_start_line
+        if not start or not self.original_line:
+            return 1
+        if self.start_side and self.start_side != self.side:
+            start = _find_on_other_side(self.diff_hunk, start, is_old=self.start_side == "LEFT") or self.original_line
+        return max(self.original_line - start + 1, 1)
 
 
 class _GitHubRun(RestEntry, kw_only=True):
@@ -83,10 +115,12 @@ class _GitHubRun(RestEntry, kw_only=True):
     html_url: str | None = None
     completed_at: datetime | None = None
 
-    def as_job(self, job_id: str, summary: str = "", log_id: int = 0) -> CiJob:
+    def as_job(self, job_id: str, owner: str, summary: str = "", log_id: int = 0) -> CiJob:
+        """Return it as a job. `owner` identifies its workflow or its app."""
         result = self.conclusion if self.status == "completed" else self.status
         return CiJob(
             id=job_id,
+            key=f"{owner}/{self.name}",
             name=self.name or job_id,
             state=CI_STATES.get(result or "", "needs_person"),
             url=self.html_url or "",
@@ -99,6 +133,8 @@ class _GitHubRun(RestEntry, kw_only=True):
 class _WorkflowRun(_GitHubRun, kw_only=True):
     workflow_id: int
     event: str
+    head_branch: str | None = None
+    head_sha: str
     run_attempt: int = 1
     check_suite_id: int | None = None
     repository: RestEntry | None = None
@@ -162,12 +198,50 @@ class GitHubForge(RestForge):
         jobs += [_make_status_job(status) for status in statuses]
         return CiResult(tuple(jobs))
 
+    async def list_merge_queue_failures(self, pull: ForgePullRequest) -> list[CiJob]:
+        """Return the failed jobs of the pull request's last merge group, if it has not been queued or changed since."""
+        events = []
+        with ignore_status(HTTPStatus.NOT_FOUND):
+            events = await self._list(f"{self._path}/issues/{pull.number}/events", _GitHubEvent)
+        steps = [event for event in events if event.event in {QUEUED, DEQUEUED, "head_ref_force_pushed"}]
+        is_merged = any(event.event == "merged" for event in events)  # that also removes it from the queue
+        if is_merged or not steps or steps[-1].event != DEQUEUED:
+            return []
+        removal = steps[-1]
+        # No field names the head that was queued. A commit that is newer than the entry cannot have been tested.
+        head = await self._api.get(f"{self._path}/git/commits/{segment(pull.head)}", _GitHubCommit)
+        entries = [step.created_at for step in steps if step.event == QUEUED]
+        if head.committer.date > (entries[-1] if entries else removal.created_at):
+            return []
+
+        queued_at = entries[-1] if entries else head.committer.date
+        group = await self._find_merge_group(pull, queued_at, removal.created_at)
+        failed = (await self.get_ci(group)).failed_jobs if group else ()
+        if failed or not removal.actor or removal.actor.type != "Bot":  # a person can remove it by hand
+            return [replace(job, is_in_merge_queue=True) for job in failed]
+        # For example, a required check has never started, or it is not an Actions workflow.
+        name = "GitHub's merge queue, which has removed the pull request"
+        return [CiJob(id=f"event/{removal.id}", key="queue", name=name, state="needs_person", url=pull.url, summary="")]
+
+    async def _find_merge_group(self, pull: ForgePullRequest, start: datetime, end: datetime) -> str:
+        """Return the last commit on which workflows have tested a queued pull request in a period, or ''."""
+        period = f"{start.isoformat()}..{end.isoformat()}"
+        runs = []
+        with ignore_status(HTTPStatus.NOT_FOUND):
+            path = f"{self._path}/actions/runs"
+            runs = await self._list(path, _WorkflowRun, "workflow_runs", event="merge_group", created=period)
+        prefix = f"gh-readonly-queue/{pull.target}/pr-{pull.number}-"
+        commits = [run.head_sha for run in runs if (run.head_branch or "").startswith(prefix)]
+        return commits[-1] if commits else ""
+
     async def _list_workflow_jobs(self, run: _WorkflowRun) -> list[CiJob]:
-        workflow = run.as_job(f"run/{run.id}/{run.run_attempt}")
+        owner = f"workflow/{run.workflow_id}"
+        workflow = run.as_job(f"run/{run.id}/{run.run_attempt}", owner)
         if workflow.state != "failed":
             return [workflow]
         entries = await self._list(f"{self._path}/actions/runs/{run.id}/jobs", _GitHubRun, "jobs", filter="latest")
-        jobs = [entry.as_job(f"job/{entry.id}", log_id=entry.id) for entry in entries]
+        jobs = [entry.as_job(f"job/{entry.id}", owner, log_id=entry.id) for entry in entries]
+        jobs = [replace(job, workflow=run.name or "") for job in jobs]
         return jobs if any(job.state == "failed" for job in jobs) else [workflow]
 
     async def _list_app_checks(self, commit: str, runs: Sequence[_WorkflowRun]) -> list[CiJob]:
@@ -179,7 +253,7 @@ class GitHubForge(RestForge):
                 continue
             app_id = check.app.id if check.app else 0
             summary = "\n".join(filter(None, (check.output.title, check.output.summary)))
-            newest[app_id, check.name] = check.as_job(f"check/{check.id}", summary)
+            newest[app_id, check.name] = check.as_job(f"check/{check.id}", f"app/{app_id}", summary)
         return list(newest.values())
 
     async def _list(self, path: str, shape: type[Entry], field: str = "", **query: str) -> list[Entry]:
@@ -242,7 +316,26 @@ class GitHubForge(RestForge):
             is_on_removed_line=comment.side == "LEFT",
             diff_hunk=comment.diff_hunk,
             thread=str(comment.in_reply_to_id or comment.id),
+            line_count=comment.count_lines(),
         )
+
+
+def _find_on_other_side(hunk: str, line: int, *, is_old: bool) -> int:
+    """Return the number of the first line that a hunk's other side has at or after a line, or 0."""
+    header, *rows = hunk.split("\n")
+    start = HUNK_HEADER.match(header)
+    if not start:
+        return 0
+    own = int(start["old" if is_old else "new"])
+    other = int(start["new" if is_old else "old"])
+    own_sign = "-" if is_old else "+"
+    for row in rows:
+        is_on_own_side = row.startswith((" ", own_sign))
+        if is_on_own_side and own == line:
+            return other
+        own += is_on_own_side
+        other += not row.startswith((own_sign, "\\"))
+    return 0
 
 
 def _current_runs(runs: Sequence[_WorkflowRun]) -> list[_WorkflowRun]:
@@ -258,6 +351,7 @@ def _current_runs(runs: Sequence[_WorkflowRun]) -> list[_WorkflowRun]:
 def _make_status_job(status: RestStatus) -> CiJob:
     return CiJob(
         id=f"status/{status.id}",
+        key=f"status/{status.context}",
         name=status.context,
         state=CI_STATES.get(status.state, "needs_person"),
         url=status.target_url or "",

@@ -116,6 +116,7 @@ class ForgeLineComment:
     """A comment on a line of a pull request, or a reply to one. `line` is 0 for a comment on a whole file.
 
     Comments with the same `thread` belong to one discussion. `diff_hunk` is the diff up to the commented line.
+    A comment on several lines covers `line_count` of them, and `line` is the last.
     """
 
     id: int
@@ -127,6 +128,7 @@ class ForgeLineComment:
     is_on_removed_line: bool
     diff_hunk: str
     thread: str
+    line_count: int = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,15 +166,27 @@ class ForgePullRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CiJob:
-    """The newest run of a CI job. A rerun has a new `id`. `log_id` is for `read_log_tail`."""
+    """The newest run of a CI job. A rerun has a new `id`. `log_id` is for `read_log`.
+
+    `key` is the same for a job's runs on all commits. Its name is not enough: many workflows have a job `build`.
+    """
 
     id: str
+    key: str
     name: str
     state: CiState
     url: str
     summary: str
     log_id: int = 0
     ended_at: float = 0.0  # 0 if it is unknown
+    workflow: str = ""
+    is_in_merge_queue: bool = False
+
+    @property
+    def title(self) -> str:
+        """The name for people, such as `CI / build`."""
+        title = f"{self.workflow} / {self.name}" if self.workflow else self.name
+        return f"{title} in the merge queue" if self.is_in_merge_queue else title
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,5 +270,11 @@ class Forge(Protocol):
     async def get_ci(self, commit: str) -> CiResult:
         """Return the newest run of each CI job on a commit."""
 
-    async def read_log_tail(self, job: CiJob) -> str:
-        """Return the end of a job's log without colours and timestamps, or '' if it is not available."""
+    async def list_merge_queue_failures(self, pull: ForgePullRequest) -> list[CiJob]:
+        """Return the jobs because of which the forge's merge queue has removed a pull request with its current head.
+
+        They ran on another commit than the head, so `get_ci` does not have them.
+        """
+
+    async def read_log(self, job: CiJob) -> str:
+        """Return a job's log without colours and timestamps, or '' if it is not available."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from abc import ABC, abstractmethod
 from contextlib import contextmanager
@@ -29,6 +30,8 @@ from claudebench.work.forge.api.replies import (
     RestPull,
     RestRepository,
 )
+from claudebench.work.worktrees.failure_logs import LOG_BYTES_MAX, mark_missing_start
+from claudebench.work.worktrees.plain_output import to_plain_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -50,26 +53,9 @@ Entry = TypeVar("Entry", bound=RestEntry)
 PAGES_MAX = 50
 ROLE_CACHE_S = 300.0
 TITLES_MAX = 10_000  # whose author is remembered
-LOG_BYTES_MAX = 256 * 1024  # enough to reach back past a job's clean-up steps
-LOG_CHARACTERS_MAX = 12_000
 DELETED_AUTHOR = ForgeAuthor("ghost", "outsider")
 UNKNOWN_AUTHOR = ForgeAuthor("an unknown account", "outsider")
-_PASSED_TEST = re.compile(
-    r"""^(?:
-    .* [ ]PASSED [ ]+ \[ [ \d]{3} % \]              # pytest
-    | .* [ ] \.\.\. [ ]ok                           # unittest and Cargo
-    | [ ]* (?: ---[ ]PASS: | [\u2713\u2714] ) .*    # Go, Jest and Mocha
-    )\n""",
-    re.MULTILINE | re.VERBOSE,
-)
-_LOG_NOISE = re.compile(
-    r"""
-    ^\ufeff? \d{4}-\d\d-\d\dT[\d:.]+Z [ ]?   # a line's timestamp
-    | \x1b \[ [\d;?]* [A-Za-z]               # a colour
-    | [\x00-\x08\x0b-\x1f\x7f]
-    """,
-    re.MULTILINE | re.VERBOSE,
-)
+_TIMESTAMP = re.compile(r"^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?", re.MULTILINE)
 
 
 @contextmanager
@@ -202,8 +188,8 @@ class RestForge(ABC):
         """Close a pull request without merging it."""
         await self._api.write("PATCH", f"{self._path}/pulls/{number}", RestEntry, state="closed")
 
-    async def read_log_tail(self, job: CiJob) -> str:
-        """Return the end of a job's log, or '' if it is not available."""
+    async def read_log(self, job: CiJob) -> str:
+        """Return a job's log, or '' if it is not available."""
         try:
             url = await self._find_log(job)
             if not url:
@@ -215,7 +201,7 @@ class RestForge(ABC):
             return ""  # a firewall can block the log's host for ever, and the failure must still reach the agent
         if "html" in reply.headers.get("content-type", ""):  # a login page
             return ""
-        return _clean_log(self._api.mask(reply.body.decode(errors="replace")))
+        return self._api.mask(await asyncio.to_thread(_clean_log, reply.body))
 
     @abstractmethod
     async def _list(self, path: str, shape: type[Entry], field: str = "", **query: str) -> list[Entry]:
@@ -358,11 +344,6 @@ def _cut_texts(title: str, body: str) -> dict[str, str]:
     return {"title": title[:TITLE_CHARACTERS_MAX], "body": body[:BODY_CHARACTERS_MAX]}
 
 
-def _clean_log(log: str) -> str:
-    log = _LOG_NOISE.sub("", log)
-    log = _PASSED_TEST.sub("", log)  # thousands of them can follow the failure
-    # GitHub Actions marks the failure. Only clean-up steps follow it.
-    before, mark, after = log.rpartition("##[error]")
-    if mark:
-        log = before + mark + after.partition("\n")[0]
-    return log[-LOG_CHARACTERS_MAX:].strip()
+def _clean_log(tail: bytes) -> str:
+    log = _TIMESTAMP.sub("", mark_missing_start(tail).decode(errors="replace"))
+    return to_plain_text(log.encode()).decode(errors="replace").replace("\0", "").strip()

@@ -1,16 +1,18 @@
 """Writes the feedback about a failed CI job, a conflict, and a check that fails on top of the target.
 
-A feedback's reason is an instruction, so it contains only our own words. Logs and job names go into its output.
+A feedback's reason is an instruction, so it contains only our own words. Logs and job names go into its failures.
 """
 
 from __future__ import annotations
 
-import re
+import asyncio
 from typing import TYPE_CHECKING
 
+from claudebench.client.records.change import FailedRun
 from claudebench.client.records.pull_request import PullRequestFeedback, PullRequestRecord
 from claudebench.work.commit_message import CONTROL_CHARACTER
-from claudebench.work.model import fit
+from claudebench.work.model import CHECK_BYTES_MAX
+from claudebench.work.worktrees.failure_lines import excerpt_log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -18,15 +20,15 @@ if TYPE_CHECKING:
     from claudebench.client.generated.types import Task
     from claudebench.work.forge.api.model import CiJob, Forge
     from claudebench.work.forge.pulls.branches import BranchVerdict
+    from claudebench.work.worktrees.failure_logs import FailureLogs
 
-JOBS_SHOWN = 10
-LOGS_SHOWN = 3  # the jobs of a matrix mostly fail in the same way
-LOGS_BYTES_MAX = 8_000  # together
-HEADING_BYTES_MAX = 300
-TRIGGER = re.compile(r" \((push|pull_request)\)$")  # Gitea appends it to a job's name
+JOBS_MAX = 20
+EXCERPTS_BYTES_MAX = 3 * CHECK_BYTES_MAX  # together; each job gets an equal share
+ERROR_MARK = "##[error]"
 CI_KEY_PREFIX = "ci/"
 FEEDBACK_AUTHOR = "claudebench"  # as in work/domains/changes/scripts/deliver_feedback.lua
 CI_FAILED = "CI has failed on your pull request"
+QUEUE_FAILED = "CI has failed in the merge queue, where your pull request was combined with newer work"
 REPAIR_CI = """\
 Find the cause in the quoted output, and repair it. Do not weaken tests or CI settings for that. If your change is not \
 the cause, change no file, and explain that in your summary."""
@@ -35,11 +37,6 @@ the cause, change no file, and explain that in your summary."""
 def ci_key(head: str) -> str:
     """Return the feedback key of a commit's CI. A rerun that fails again costs no further round."""
     return CI_KEY_PREFIX + head
-
-
-def is_same_job(job: CiJob, other: CiJob) -> bool:
-    """Return whether two runs on different commits belong to the same job."""
-    return TRIGGER.sub("", job.name) == TRIGGER.sub("", other.name)
 
 
 def asks_only_about_ci(task: Task, record: PullRequestRecord) -> bool:
@@ -52,25 +49,31 @@ def asks_only_about_ci(task: Task, record: PullRequestRecord) -> bool:
 
 
 async def describe_failed_jobs(
-    forge: Forge, head: str, jobs: Sequence[CiJob], mask: Callable[[str], str]
+    forge: Forge, head: str, jobs: Sequence[CiJob], logs: FailureLogs, mask: Callable[[str], str]
 ) -> PullRequestFeedback:
-    """Return the feedback about a commit's failed jobs, with the ends of their logs."""
-    sections = []
-    log_bytes_max = LOGS_BYTES_MAX // min(len(jobs), LOGS_SHOWN)
-    for index, job in enumerate(jobs[:JOBS_SHOWN]):
+    """Return the feedback about failed jobs, with an excerpt of each log. `logs` gets the whole logs."""
+    shown = jobs[:JOBS_MAX]
+    share = min(EXCERPTS_BYTES_MAX // len(shown), CHECK_BYTES_MAX)
+    failures = []
+    for job in shown:
         # Masking comes first, because a secret that is cut in two is not recognised.
-        sections.append(fit(mask(f"Failed job: {job.name}"), HEADING_BYTES_MAX))
-        if index < LOGS_SHOWN:
-            log = await forge.read_log_tail(job) or f"{job.summary}\nIts log is not available.".strip()
-            sections.append(fit(mask(CONTROL_CHARACTER.sub("", log)), log_bytes_max, keep_end=True))
-    return PullRequestFeedback(
-        kind="ci",
-        keys=[ci_key(head)],
-        head=head,
-        cause=CI_FAILED,
-        reason=f"{CI_FAILED}. {REPAIR_CI}",
-        output="\n".join(sections),
-    )
+        log = await asyncio.to_thread(mask, await forge.read_log(job))
+        summary = mask(CONTROL_CHARACTER.sub("", job.summary))
+        output = _without_clean_up(log) or f"{summary}\nIts log is not available."
+        excerpt = await asyncio.to_thread(excerpt_log, output, share)
+        log_id = logs.save(log.encode())
+        failures.append(FailedRun(workflow=job.workflow, job=job.name, url=job.url, output=excerpt, log_id=log_id))
+    cause = QUEUE_FAILED if all(job.is_in_merge_queue for job in jobs) else CI_FAILED
+    reason = f"{cause}. {REPAIR_CI}"
+    if len(jobs) > len(shown):
+        reason += f" Only {len(shown)} of the {len(jobs)} failed jobs are quoted."
+    return PullRequestFeedback(kind="ci", keys=[ci_key(head)], head=head, cause=cause, reason=reason, failures=failures)
+
+
+def _without_clean_up(log: str) -> str:
+    """Return a log up to the last failure that GitHub Actions has marked. Only clean-up steps follow that."""
+    before, mark, after = log.rpartition(ERROR_MARK)
+    return before + mark + after.partition("\n")[0] if mark else log
 
 
 def describe_verdict(verdict: BranchVerdict, target: str) -> PullRequestFeedback:
@@ -83,7 +86,7 @@ def describe_verdict(verdict: BranchVerdict, target: str) -> PullRequestFeedback
         head=verdict.head,
         cause=cause,
         reason=f"{cause}. Make both work together.",
-        output=verdict.check.output,
+        failures=[verdict.check.failed_run] if verdict.check.has_failed else [],
     )
 
 
@@ -96,7 +99,7 @@ def combine_feedback(parts: Sequence[PullRequestFeedback]) -> PullRequestFeedbac
         keys=[key for part in parts for key in part.keys],
         cause=parts[0].cause,
         reason="\n\n".join(part.reason for part in parts),
-        output="\n\n".join(part.output for part in parts if part.output),
+        failures=[failure for part in parts for failure in part.failures],
         comments=[comment for part in parts for comment in part.comments],
         has_remarks=any(part.has_remarks for part in parts),
     )

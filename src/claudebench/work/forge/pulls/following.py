@@ -7,23 +7,26 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from claudebench.work.forge.api.model import CiResult
 from claudebench.work.forge.issues.questions import QuestionMirror
 from claudebench.work.forge.markdown import to_markdown
 from claudebench.work.forge.pulls.branches import BranchState
 from claudebench.work.forge.pulls.ending import close_unwanted, disown, is_cancelled, record_end
-from claudebench.work.forge.pulls.failures import asks_only_about_ci, ci_key, describe_failed_jobs, is_same_job
+from claudebench.work.forge.pulls.failures import asks_only_about_ci, ci_key, describe_failed_jobs
 from claudebench.work.forge.pulls.reviews import describe_remarks, find_new_remarks, is_approved, is_for_colleague
 from claudebench.work.forge.pulls.status import post_reply, post_revision_reply, update_status
 from claudebench.work.forge.pulls.tracked import RoundCause
 from claudebench.work.model import fit, list_names
 from claudebench.work.progress import ProgressKind
+from claudebench.work.worktrees.failure_logs import FailureLogs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.client.generated.types import Task
     from claudebench.client.records.change import LineComment
-    from claudebench.work.forge.api.model import CiJob, CiResult, ForgeComment, ForgePullRequest
+    from claudebench.client.records.pull_request import PullRequestFeedback
+    from claudebench.work.forge.api.model import CiJob, ForgeComment, ForgePullRequest
     from claudebench.work.forge.pulls.reviews import ReviewRemark
     from claudebench.work.forge.pulls.tracked import TrackedPull
     from claudebench.work.merge_queue.pull_branch.series import PullBranchView
@@ -72,7 +75,7 @@ class OpenPullPass:
         """Read the forge, deliver the new feedback, and update our comments."""
         tracked = self._tracked
         pull = self._pull
-        ci = await self._forge.get_ci(pull.head)
+        ci = await self._read_ci()
         if ci.state == "passed" and not tracked.record.is_ready:
             await self._withdraw_ci_question()
         record = tracked.record
@@ -110,6 +113,11 @@ class OpenPullPass:
         if not tracked.recheck.is_busy:  # it may fail as it did before
             tracked.last_problem = self._obstacle
 
+    async def _read_ci(self) -> CiResult:
+        """Return the head's jobs, and those that have failed with it in the forge's merge queue."""
+        ci = await self._forge.get_ci(self._pull.head)
+        return CiResult((*ci.jobs, *await self._forge.list_merge_queue_failures(self._pull)))
+
     async def _withdraw_ci_question(self) -> None:
         """Accept the unchanged work if the agent has blamed a flaky job, and a rerun has proved it right."""
         tracked = self._tracked
@@ -139,10 +147,10 @@ class OpenPullPass:
         if ci.state == "pending" and time() - failed_at < OTHER_JOBS_WAIT_S:
             return
 
-        on_target: list[CiJob] = []
+        failed_on_target: set[str] = set()
         for commit in {trial.fork, trial.target}:  # CI tests either the branch, or its merge with the target
-            on_target += (await self._forge.get_ci(commit)).failed_jobs
-        jobs = [job for job in ci.failed_jobs if not any(is_same_job(job, other) for other in on_target)]
+            failed_on_target.update(job.key for job in (await self._forge.get_ci(commit)).failed_jobs)
+        jobs = [job for job in ci.failed_jobs if job.key not in failed_on_target]
         if not jobs:
             self._inherited_failures = ci.failed_jobs
             self._obstacle = (
@@ -150,8 +158,12 @@ class OpenPullPass:
                 "update the branch once that is fixed, or ask for a repair in a comment"
             )
             return
-        feedback = await describe_failed_jobs(self._forge, trial.head, jobs, tracked.mask)
+        feedback = await self._describe_jobs(jobs)
         self._causes.append(RoundCause(feedback, ProgressKind.CI_FAILED, self._name_jobs(jobs)))
+
+    async def _describe_jobs(self, jobs: Sequence[CiJob]) -> PullRequestFeedback:
+        logs = FailureLogs(self._tracked.repository.worktrees.checkout.common_dir)
+        return await describe_failed_jobs(self._forge, self._pull.head, jobs, logs, self._tracked.mask)
 
     def _collect_verdict(self) -> None:
         tracked = self._tracked
@@ -172,8 +184,7 @@ class OpenPullPass:
         feedback = describe_remarks(remarks, has_approval=has_approval)
         feedback.comments = await self._without_unknown_paths(feedback.comments)
         if jobs := self._inherited_failures:  # the remarks may ask for their repair
-            failure = await describe_failed_jobs(self._forge, self._pull.head, jobs, self._tracked.mask)
-            feedback.output = failure.output
+            feedback.failures = (await self._describe_jobs(jobs)).failures
         self._causes.append(RoundCause(feedback, ProgressKind.COMMENTS, comments=len(remarks)))
 
     async def _without_unknown_paths(self, comments: list[LineComment]) -> list[LineComment]:
@@ -215,5 +226,5 @@ class OpenPullPass:
         return await self._tracked.server.task.get(task_id)
 
     def _name_jobs(self, jobs: Sequence[CiJob]) -> str:
-        names = [" ".join(self._tracked.mask(job.name).split()) for job in jobs]
+        names = [" ".join(self._tracked.mask(job.title).split()) for job in jobs]
         return list_names([fit(name, JOB_NAME_BYTES_MAX) for name in names])

@@ -189,11 +189,14 @@ def _fit_into_round(remarks: Sequence[ReviewRemark]) -> bool:
 
 
 def _to_line_comment(place: ForgeLineComment, text: str) -> LineComment:
-    last_line = place.diff_hunk.rstrip("\n").rpartition("\n")[2]
-    code = last_line[1:] if place.line else ""  # without the diff's `+`, `-` or space
+    signs = (" ", "-" if place.is_on_removed_line else "+")
+    rows = [row[1:] for row in place.diff_hunk.split("\n") if row.startswith(signs)]
+    code = "\n".join(rows[-place.line_count :]) if place.line else ""
+    is_range = place.line > 1 and place.line_count > 1
     return LineComment(
         path=place.path,
         line=place.line,
+        start_line=max(place.line - place.line_count + 1, 1) if is_range else 0,
         side="old" if place.is_on_removed_line else "new",
         code=code,
         text=text,

@@ -9,8 +9,13 @@ import msgspec
 from msgspec.structs import replace
 
 from claudebench.client.records.change import LINE_COMMENT_TEXT_MAX
-from claudebench.client.records.pull_request import FEEDBACK_BYTES_MAX, FEEDBACK_KEYS_MAX, PullRequestRecord
-from claudebench.work.model import fit
+from claudebench.client.records.pull_request import (
+    FAILED_RUNS_MAX,
+    FEEDBACK_BYTES_MAX,
+    FEEDBACK_KEYS_MAX,
+    PullRequestRecord,
+)
+from claudebench.work.model import fit, fit_failure
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -21,7 +26,7 @@ if TYPE_CHECKING:
 
 IDS_MAX = 1_000  # in one call
 COMMENTS_MAX = 1_000
-COMMENTS_BYTES_MAX = 400_000  # so that the request stays below the server's limit
+COMMENTS_BYTES_MAX = 200_000  # so that the request stays below the server's limit
 PLACE_BYTES_MAX = 4_000  # of a comment's path, and also of its code
 
 
@@ -114,7 +119,7 @@ def _shorten(feedback: PullRequestFeedback) -> PullRequestFeedback:
         feedback,
         keys=feedback.keys[:FEEDBACK_KEYS_MAX],
         reason=fit(reason, FEEDBACK_BYTES_MAX),
-        output=fit(feedback.output, FEEDBACK_BYTES_MAX, keep_end=True),
+        failures=[fit_failure(failure) for failure in feedback.failures[:FAILED_RUNS_MAX]],
         comments=kept,
     )
 

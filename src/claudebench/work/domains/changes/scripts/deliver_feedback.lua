@@ -26,7 +26,18 @@ local function describe_comments(comments)
       return text .. '\n\n' .. (#comments - at + 1) .. ' more line comments did not fit; mention that in your summary.'
     end
     local quoted_path = string.gsub(cjson.encode(comment.path), '\\/', '/')
-    text = text .. '\n\nOn ' .. quoted_path .. ', line ' .. comment.line .. ': ' .. comment.text
+    local place = comment.startLine and 'lines ' .. comment.startLine .. ' to ' or 'line '
+    text = text .. '\n\nOn ' .. quoted_path .. ', ' .. place .. comment.line .. ': ' .. comment.text
+  end
+  return text
+end
+
+-- Returns failed runs as a text to append to a comment.
+local function describe_failures(failures)
+  local text = ''
+  for _, failure in ipairs(failures) do
+    if #text > SURPLUS_BYTES_MAX then break end
+    text = text .. '\n\nFailed: ' .. failure.command .. failure.job .. '\n' .. failure.output
   end
   return text
 end
@@ -67,9 +78,9 @@ if refusal then return refusal end
 
 -- Text from another user must not instruct the task's agent. Only comments are filtered by author, so send it as one.
 if refuse_task(t) then
-  feedback.reason = feedback.reason .. describe_comments(feedback.comments) .. '\n\n' .. feedback.output
+  feedback.reason = feedback.reason .. describe_comments(feedback.comments) .. describe_failures(feedback.failures)
   feedback.comments = {}
-  feedback.output = ''
+  feedback.failures = {}
 end
 -- An agent that found nothing to do has no real question, and a review gives it something to do.
 local is_answer = is_review and has_changed_nothing(t)
@@ -81,7 +92,7 @@ for _, key in ipairs(feedback.keys) do p.delivered[#p.delivered + 1] = key end
 c.series = p.series
 c.revision = math.max(c.revision, 1) -- a task that has only planned parts has no revision to reject
 reject_change(c, t, write_rejection(c, feedback))
-if feedback.output ~= '' then redis.call('HSET', k_changedetails(c.id), 'output', feedback.output) end
+if #feedback.failures > 0 then redis.call('HSET', k_changedetails(c.id), 'output', cmsgpack.pack(feedback.failures)) end
 emit_change(c, 'rejected', c.revision)
 local has_asked = is_new_round and not begin_round(p, t, CAUSES[feedback.kind])
 store_pull_request(p)
