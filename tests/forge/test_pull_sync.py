@@ -299,6 +299,18 @@ async def test_closed_means_dropped(polled: PolledShop, shop: BranchShop, hosted
     assert "task retry t-1" in polled.own_comments()
 
 
+async def test_a_bots_squash_is_a_merge(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """A merge bot pushes its own commit and closes the pull request. A later edit of the same line does not matter."""
+    await polled.open()
+    squash = hosted.commit("main", {"t-1": "one\n"})
+    hosted.commit("main", {"t-1": "two\n"})
+    hosted.close(1)
+
+    assert await polled.poll() == ["t-1 merged"]
+
+    assert ((await shop.get("t-1"))["status"], (await shop.change("t-1"))["mergedInto"]) == ("completed", squash)
+
+
 async def test_a_duplicate_is_closed(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """Only the recorded pull request stays open if killed workers have created several at once."""
     await polled.land()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from claudebench.client.records.change import CheckResult
@@ -16,7 +17,7 @@ from claudebench.work.merge_queue.plan import CheckedSeries, TargetFails, decide
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
 from claudebench.work.merge_queue.pull_branch.series import PullSeries
-from claudebench.work.merge_queue.refs import LandingRefs, SeriesEnded
+from claudebench.work.merge_queue.refs import LandingRefs, SeriesBlocked, SeriesEnded
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -151,6 +152,17 @@ class PullRequestBranches:
         except (SeriesEnded, Stale):
             return BranchVerdict("skipped")
         return verdict
+
+    async def find_squash(self, record: PullRequestRecord, head: str) -> str:
+        """Return the target's commit that has all the work of a pull request that was closed at `head`, or ''."""
+        _, series = await self.open_series(record)
+        with suppress(SeriesBlocked):  # the target is gone, or has another history
+            tips = await series.refs.read()
+            if not await series.history.has_commits(head):
+                await series.refs.fetch_head(record.number)
+            if await series.history.has_commits(head):
+                return await series.history.find_squash(head, tips.target)
+        return ""
 
     async def read_merged_revisions(self, record: PullRequestRecord, head: str) -> dict[str, int]:
         """Return the latest revision of each change that a pull request had when it was merged at `head`."""

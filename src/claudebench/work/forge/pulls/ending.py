@@ -62,10 +62,13 @@ async def record_end(tracked: TrackedPull, pull: ForgePullRequest) -> None:
     record = tracked.record
     retry = f"claudebench task retry {record.task_id}"
     if pull.state == "merged" and pull.target == record.target:
-        await _record_merged(tracked, pull)
+        await _record_merged(tracked, pull.head, pull.merge_commit)
     elif pull.state == "merged":  # dependent tasks must not start on a target that lacks the work
         await _write_last_status(tracked, f"Merged, but not into {to_code(record.target)}, so its task is cancelled.")
         await _record_closed(tracked, f"it was merged into {pull.target} instead of {record.target}")
+    elif squash := await tracked.branches.find_squash(record, pull.head):
+        # A merge bot or a maintainer has pushed a commit of their own. A forge cannot mark that as merged.
+        await _record_merged(tracked, pull.head, squash)
     elif is_cancelled(record):
         await _record_closed(tracked, "its task was cancelled")
     else:
@@ -74,14 +77,14 @@ async def record_end(tracked: TrackedPull, pull: ForgePullRequest) -> None:
         await _record_closed(tracked, f"its work is dropped; to start again: {retry}")
 
 
-async def _record_merged(tracked: TrackedPull, pull: ForgePullRequest) -> None:
+async def _record_merged(tracked: TrackedPull, head: str, merge_commit: str) -> None:
     await tracked.recheck.stop()
     with suppress(ForgeListTooLong):
         if find_own(await tracked.forge.list_comments(tracked.thread), STATUS_KEY):
             await _write_last_status(tracked, "Merged. Further comments do not reach the agent.")
-    revisions = await tracked.branches.read_merged_revisions(tracked.record, pull.head)
-    seen = replace(tracked.record, state=PullRequestState.MERGED, head=pull.head, reason="")
-    tracked.record = await tracked.records.record(seen, merged_into=pull.merge_commit, merged_revisions=revisions)
+    revisions = await tracked.branches.read_merged_revisions(tracked.record, head)
+    seen = replace(tracked.record, state=PullRequestState.MERGED, head=head, reason="")
+    tracked.record = await tracked.records.record(seen, merged_into=merge_commit, merged_revisions=revisions)
     tracked.report(ProgressKind.MERGED)
     await tracked.branches.clean_up(tracked.record)
 

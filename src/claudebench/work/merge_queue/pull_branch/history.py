@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.replay import Replayer
 
 TRIAL_MESSAGE = "Merge the pull request with its target"  # a marker in stored commits; do not reword it
+SQUASH_SEARCH_MAX = 20  # of the target's newest commits
 FIXED_DATES = {"GIT_AUTHOR_DATE": "@0 +0000", "GIT_COMMITTER_DATE": "@0 +0000"}
 
 
@@ -90,6 +91,20 @@ class BranchHistory:
         """Return the target's commit if `commit` is a trial merge, or else ''."""
         [logged] = await read_log(self.git, [commit], "--no-walk")
         return await self.git.resolve(f"{commit}^2") if logged.message == TRIAL_MESSAGE else ""
+
+    async def find_squash(self, head: str, target: str) -> str:
+        """Return the target's first recent commit to which a branch adds nothing, or ''. An empty branch has none."""
+        fork = await self._find_fork(head, target, bases=())
+        if await self.replayer.tree_of(head) == await self.replayer.tree_of(fork):
+            return ""
+        # The tip is not enough, because a later commit can have edited the same lines.
+        options = ("--first-parent", "--reverse", f"--max-count={SQUASH_SEARCH_MAX}")
+        commits = await self.git.run("rev-list", *options, target, f"^{fork}", "--")
+        for commit in commits.split():
+            merged = await merge(self.git, fork, commit, head)
+            if not merged.conflicts and merged.tree == await self.replayer.tree_of(commit):
+                return commit
+        return ""
 
     async def may_conflict_on_forge(self, trial: TrialMerge) -> bool:
         """Return whether a merge needed what a forge may lack: our merge of list files, or rename detection."""
