@@ -228,3 +228,24 @@ async def test_an_open_pull_request_keeps_the_projects_folder(
     hosted.merge(2)
     await terminal.type(*words, program=AGENT, folder="backend")
     assert (await terminal.type(*words, program=AGENT, folder="frontend")).code == 0
+
+
+async def test_an_open_pull_request_keeps_its_target(terminal: ForgeTerminal, hosted: HostedRepository) -> None:
+    """After `--target`, only new pull requests go to the new target. A target that is gone names the option."""
+    hosted.call("POST", "/branches", {"new_branch_name": "release"})
+    await terminal.type("task", "create", "Accept durations")
+    await terminal.work("--pull-requests", "--target", "release")
+    await terminal.type("task", "create", "Accept sizes")
+
+    assert "origin/mian does not exist" in (await terminal.work("--pull-requests", "--target", "mian")).err
+    run = await terminal.work("--pull-requests", "--target", "main")
+    assert "Open pull requests keep the target that they have: t-1." in run.err
+    assert sorted(pull["base"]["ref"] for pull in hosted.pulls()) == ["main", "release"]
+
+    await terminal.work("--pull-requests", "--target", "release")
+    hosted.call("DELETE", "/branches/release")
+    assert "claudebench work --target BRANCH" in (await terminal.work("--pull-requests")).err
+    await terminal.type("task", "create", "Accept dates")
+    run = await terminal.work("--pull-requests", "--target", "main")
+    assert "The pull request is meant for origin/release, which does not exist" in run.out
+    assert "t-3   opened" in run.out

@@ -104,3 +104,19 @@ async def test_another_clone_waits_for_the_new_target(backlog: Backlog) -> None:
     assert git(host, "rev-parse", LANDED) == tip
     assert await backlog.work("--target", "develop") == 0
     assert backlog.files == ["a", "b", "draft", "list"]
+
+
+async def test_a_merged_change_does_not_follow(backlog: Backlog) -> None:
+    """A change that was merged into the former target neither lands on the new one, nor runs again."""
+    git(backlog.shop, "switch", "--create", "trial")
+    await backlog.add("echo a > a")
+    await backlog.add("echo b > b")
+    assert await backlog.work() == 0
+    assert (await backlog.review("merge", "t-1", "--yes")).code == 0
+
+    assert await backlog.work("--target", "main") == 0
+    assert backlog.landed == ["t-2"]
+    assert (await backlog.change("t-1"))["state"] == "merged"
+    assert await backlog.work("--target", "trial") == 0
+    assert backlog.landed == ["t-1", "t-2"]
+    assert backlog.runs == ["t-1", "t-2"]

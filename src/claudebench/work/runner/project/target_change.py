@@ -58,5 +58,5 @@ def describe_target_change(former: str, project: Project, pull_request_tasks: st
     if project.remote:
         lines.append(f"Other machines that share {LANDED} on {project.remote} pause until they get the same --target.")
     if pull_request_tasks:
-        lines.append(f"The pull requests of {pull_request_tasks} are still meant for {former}.")
+        lines.append(f"Open pull requests keep the target that they have: {pull_request_tasks}.")
     return "\n".join(lines)
