@@ -46,7 +46,8 @@ async def test_the_former_targets_commits_stay_behind(backlog: Backlog, *, has_r
     shop = backlog.shop
     git(shop, "switch", "--create", "trial")
     commit_files(shop, {"draft": "1\n"})
-    git(shop, "commit", "--allow-empty", "--message", COLLEAGUES_TASK)
+    commit_files(shop, {"colleague": "1\n"})
+    git(shop, "commit", "--amend", "--message", COLLEAGUES_TASK)
     git(shop, "switch", "main")
     host = backlog.add_remote() if has_remote else shop
     await backlog.add("echo a > a")
