@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from itertools import count
 from subprocess import CalledProcessError
 from typing import TYPE_CHECKING
@@ -29,10 +30,53 @@ class HandEdits:
     """Edits the branches of `hub` in a worktree of its own. A method that meets a conflict changes nothing."""
 
     def __init__(self, hub: Path) -> None:
+        self._hub = hub
         self._desk = hub.with_name("desk")
         self._numbers = count(1)
-        git(hub, "worktree", "add", "--detach", str(self._desk), "main")
-        git(hub, "config", "receive.denyCurrentBranch", "updateInstead")
+        self._create_desk()
+
+    def _create_desk(self) -> None:
+        git(self._hub, "worktree", "add", "--detach", str(self._desk), "main")
+        git(self._hub, "config", "receive.denyCurrentBranch", "updateInstead")
+
+    def amend(self, clone: Path, name: str) -> None:
+        """Rewrite a clone's last commit, which is the work `name`, beyond recognition."""
+        files = read_folder(clone / "work")
+        own_lines = files[name].partition("\n")[2]
+        write_files(clone, {f"work/{name}": unique_line(f"amend {next(self._numbers)}") + own_lines})
+        git(clone, "commit", "--all", "--amend", "--message=By hand: amended")
+
+    def rebase(self, clone: Path) -> None:
+        """Put a commit of the user below a clone's last commit, and remove that one's trailer."""
+        merged = git(clone, "rev-parse", "HEAD")
+        git(clone, "reset", "--hard", "HEAD^")
+        name = f"below-{next(self._numbers)}"
+        commit_files(clone, {f"notes/{name}": unique_line(name)}, f"By hand: {name}")
+        git(clone, "cherry-pick", merged)
+        git(clone, "commit", "--amend", "--message=By hand: rebased")
+
+    def clone_again(self, clone: Path) -> None:
+        """Replace a clone and its worktrees. Without a remote, only its target survives."""
+        fresh = clone.with_name("fresh")
+        options = ("--template=", "--no-local", "--single-branch", "--branch=main")
+        git(
+            clone.parent,
+            "clone",
+            *options,
+            "-c",
+            "user.name=dev",
+            "-c",
+            "user.email=dev@example.com",
+            str(self._hub),
+            fresh.name,
+        )
+        shutil.rmtree(clone)
+        shutil.rmtree(clone.with_name(f"{clone.name}.worktrees"), ignore_errors=True)
+        fresh.rename(clone)
+        if clone == self._hub:
+            git(clone, "remote", "remove", "origin")
+            shutil.rmtree(self._desk)
+            self._create_desk()
 
     def commit_on_target(self, trait: str) -> None:
         """Add a commit with a `conflict`, a `migration` or a harmless `note`."""

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, cast
 
 from tests.model.merge_queue.simulation import current_process
-from tests.model.merge_queue.toy_project import act_as_agent, passes_check
+from tests.model.merge_queue.toy_project import act_as_agent, passes_check, versions_in
+from tests.support.git import git
 
 from claudebench.client.generated.commands import BlockingCommands
 from claudebench.client.records.change import CheckResult, ExecutorLease
@@ -106,6 +107,10 @@ class CloneCommands:
     reporter: NotingReporter
     _checkout: Checkout | None = None
 
+    def forget_checkout(self) -> None:
+        """Open the checkout again for the next command."""
+        self._checkout = None
+
     async def work(self, instance_id: str) -> None:
         """Run tasks until none is ready."""
         worktrees = await self._open_worktrees()
@@ -130,7 +135,9 @@ class CloneCommands:
                 if isinstance(error, AskUser) and error.kind == "no change":
                     await call("task.ask", question=error.question, kind=error.kind, **holder)
                     self.client.call("task.answer", id=job.id, accept=True)
-                    assert self.works[job.id].is_untraceable, f"{job.id} ran again although its work was there"
+                    assert self.works[job.id].is_disguised, f"{job.id} ran again although its work was there"
+                elif isinstance(error, AskUser):
+                    await call("task.ask", question=error.question, **holder)
                 else:
                     await call("task.release", counted=False, **holder)
         else:
@@ -164,6 +171,9 @@ class CloneCommands:
         except MergeQueuePaused as error:
             assert preview.proposal.is_exact and error.check, error  # noqa: PT017, PT018 - others omit what fails
             raise Conflict(error.reason) from None
+        versions = versions_in(self.auditor.read_files(self.path, git(self.path, "rev-parse", "main")))
+        for name in self.works.keys() & result.merged if not result.problem else ():
+            self.works[name].reported_version = versions[name]
         if result.merged:
             self.reporter.note("merged some" if names else "merged all", f"{result.merged} {result.problem}")
 

@@ -68,6 +68,14 @@ class GitAuditor:
         yield
         self._skip_moves()
 
+    def forget_clone(self) -> None:
+        """Expect only the work that is still there, after the user has deleted a clone."""
+        present = self.read_versions("main") | self.read_versions(LANDED)
+        for name, version in list(self.landed_versions.items()):
+            is_only_in_clones = self._hub in self._clones or self._works[name].is_dropped
+            if is_only_in_clones or self._works[name].reported_version >= version:
+                self.landed_versions[name] = present.get(name, ABSENT)
+
     def audit(self) -> None:
         """Assert what must hold at any moment, also right after a kill."""
         for move in self._take_moves(self._hub, LANDED):
@@ -101,7 +109,7 @@ class GitAuditor:
         after = versions_in(self.read_files(repository, commit))
         progress = after.pop(name, ABSENT) - before.pop(name, ABSENT)
         assert progress >= 0, f"{commit} reverts {name}"
-        assert progress or self._works[name].is_untraceable, f"{commit} repeats {name}"
+        assert progress or self._works[name].is_disguised, f"{commit} repeats {name}"
         assert after == before, f"{commit} of {name} changes other work"
         self._judged_commits.add(commit)
 
@@ -127,7 +135,11 @@ class GitAuditor:
             for commit in git(repository, "for-each-ref", "--format=%(objectname)", pattern).split():
                 if versions_in(self.read_files(repository, commit)).get(work.name, ABSENT) >= version:
                     return True
-        return False
+        return any(self._is_kept_as_merged(clone, work, version) for clone in self._clones)
+
+    def _is_kept_as_merged(self, clone: Path, work: ToyWork, version: int) -> bool:
+        commits = git(clone, "for-each-ref", "--format=%(objectname)", "refs/claudebench/merged/").split()
+        return any(versions_in(self.read_files(clone, commit)).get(work.name, ABSENT) >= version for commit in commits)
 
     def _note_landed(self, versions: dict[str, int]) -> None:
         for name, version in versions.items():

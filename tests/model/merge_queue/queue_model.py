@@ -15,7 +15,7 @@ from tests.model.merge_queue.by_hand import HandEdits
 from tests.model.merge_queue.commands import CloneCommands, NotingReporter
 from tests.model.merge_queue.invariants import ABSENT, GitAuditor
 from tests.model.merge_queue.simulation import SimulatedProcess
-from tests.model.merge_queue.toy_project import FIRST_FILES, TRAITS, ToyWork, name_in
+from tests.model.merge_queue.toy_project import FIRST_FILES, TRAITS, ToyWork, name_in, passes_check, versions_in
 
 from claudebench.base.machine.project import Project
 from claudebench.client.records.change import ChangeRecord
@@ -104,6 +104,10 @@ class RandomTeam:
             weights |= {self._merge: 4, self._squash: 3, self._add_foreign_commit: 1}
         if self._has_remote and self.seen["merge"]:
             weights[self._push] = 2
+        if self._find_reported_merge(clone):
+            weights |= {self._amend: 6, self._rebase: 4, self._undo_merge: 4}
+        if self.seen["merge"] and not self._is_nested:  # no command survives the deletion of its clone
+            weights[self._clone_again] = 1
         (operation,) = self._random.choices(list(weights), list(weights.values()))
         self.seen["operations"] += 1
         operation(clone)
@@ -236,27 +240,74 @@ class RandomTeam:
             if deletes_branch:
                 self._note("branch deleted")
                 self._hands.delete_landing_branch()
-        if self._has_remote and edited and deletes_branch:
-            for name in self._works.keys() & unmerged:
-                has_trailer = keeps_messages and self._works[name].is_task
-                self._works[name].may_be_set_aside |= not has_trailer
-        if self._is_nested:
-            self._mark_untraceable(unmerged)
-        elif not keeps_messages and (deletes_branch or edited):
+        if not keeps_messages and (self._is_nested or deletes_branch or edited):
             recorded = {commit for change in self._list_open() if change.is_in_series for commit in change.commits}
-            unrecorded = [name_in(line) for line in commits if line.split()[0] not in recorded]
-            self._mark_untraceable(unrecorded)
-            # A commit that no clone has seen can rewrite a line of the others. That is a heavy edit without trailers.
-            sharing_a_line = [name for name in unmerged if "conflict" in self._works[name].traits]
-            if deletes_branch and set(sharing_a_line) & set(unrecorded):
-                self._mark_untraceable(sharing_a_line)
+            is_unseen = self._has_remote and deletes_branch
+            if self._is_nested or is_unseen or not recorded.issuperset(line.split()[0] for line in commits):
+                for name in self._works.keys() & unmerged:
+                    self._works[name].is_disguised = True
+
+    def _find_reported_merge(self, clone: CloneCommands) -> ToyWork | None:
+        """Return the work of a clone's last commit, if `review merge` has reported it, and it is not pushed yet."""
+        commit, subject = git(clone.path, "log", "-1", "--format=%H %s", "main").split(maxsplit=1)
+        work = self._works.get(name_in(subject))
+        if (
+            not work
+            or self._is_nested
+            or (self._has_remote and git(clone.path, "branch", "-r", "--contains", commit, "origin/main"))
+        ):
+            return None
+        version = versions_in(self._auditor.read_files(clone.path, commit))[work.name]
+        return work if version == work.reported_version else None
+
+    def _amend(self, clone: CloneCommands) -> None:
+        work = self._find_reported_merge(clone)
+        assert work
+        self._note("amend", f"{work.name} in {clone.path.name}")
+        with self._auditor.by_hand():
+            self._hands.amend(clone.path, work.name)
+
+    def _rebase(self, clone: CloneCommands) -> None:
+        self._note("rebase", clone.path.name)
+        with self._auditor.by_hand():
+            self._hands.rebase(clone.path)
+
+    def _undo_merge(self, clone: CloneCommands) -> None:
+        """Reset the target. `_retry_lost` regrets that later."""
+        parent = git(clone.path, "rev-parse", "main^")
+        if passes_check(self._auditor.read_files(clone.path, parent)):
+            self._note("reset", clone.path.name)
+            with self._auditor.by_hand():
+                git(clone.path, "reset", "--hard", parent)
+
+    def _clone_again(self, clone: CloneCommands) -> None:
+        self._note("clone again", clone.path.name)
+        if self._has_remote:
+            self._push(clone)
+        with self._auditor.by_hand():
+            self._hands.clone_again(clone.path)
+            clone.forget_checkout()
+        self._auditor.forget_clone()
+        present = self._auditor.read_versions("main") | self._auditor.read_versions(LANDED)
+        for work in self._works.values():
+            work.reported_version = ABSENT  # its ref may have gone with the clone
+            if not work.is_task and work.name not in present:
+                work.is_deleted = True
+
+    def _retry_lost(self) -> None:
+        """Retry the completed tasks whose latest work is on no branch."""
+        versions = self._auditor.read_versions(LANDED)
+        for task in self._client.call("task.list", status="completed")["tasks"]:
+            work = self._works[task["id"]]
+            change = self._client.call("change.get", id=work.name)
+            is_expected = change["state"] == "merged" or (change["state"] == "landed" and self.seen["clone again"])
+            if is_expected and not work.is_dropped and versions.get(work.name, ABSENT) < work.rejections:
+                assert self.seen["reset"] or self.seen["clone again"] or self.seen["push"], f"{work.name} is lost"
+                self._note("retry", work.name)
+                self._client.call("task.retry", id=work.name)
 
     def _list_open(self) -> list[ChangeRecord]:
         return msgspec.convert(self._client.call("change.list")["changes"], list[ChangeRecord])
-
-    def _mark_untraceable(self, names: list[str]) -> None:
-        for work in self._works.values():
-            work.is_untraceable |= work.name in names
 
     def _add_foreign_commit(self, _: CloneCommands) -> None:
         work = ToyWork(f"foreign-{len(self._works)}", self._random.choice(([], [], ["conflict"], ["broken"])))
@@ -274,6 +325,7 @@ class RandomTeam:
             for clone in self._clones:
                 self._rebuild(clone)
             self._auditor.audit()
+            self._retry_lost()
             pending = self._client.call("task.list", status="pending")["tasks"]
             if not pending:
                 return
@@ -291,6 +343,8 @@ class RandomTeam:
         versions = self._auditor.read_versions(LANDED)
         open_states = {change.title: change.state for change in self._list_open()}
         for name, work in self._works.items():
+            if work.is_deleted:
+                continue
             if work.is_task:
                 state = self._client.call("change.get", id=name)["state"]
                 status = self._client.call("task.get", id=name)["status"]
@@ -307,7 +361,7 @@ class RandomTeam:
                 assert state == "set_aside", f"{name} has left the series, but is recorded as {state}"
             elif name in unmerged:
                 assert state == "landed", f"{name} is in the series, but recorded as {state}"
-            elif not work.is_untraceable and not (work.may_be_set_aside and state == "set_aside"):
+            elif not work.is_disguised:
                 assert state in {"merged", "probably_merged"}, f"{name} is merged, but recorded as {state}"
 
 

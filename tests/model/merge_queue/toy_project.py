@@ -35,16 +35,19 @@ CONFLICT_MARKER = re.compile(r"^[<=>|]{7}.*\n", re.MULTILINE)
 class ToyWork:
     """A task or a colleague's commit, and the user's decisions about it.
 
-    `is_untraceable` means that it was squashed by hand while it entered or left the series. The queue may then submit
-    it again, or ask the user to accept a task without a change.
+    Args:
+        reported_version: the latest version that `review merge` has reported as merged, or -1.
+        is_disguised: the one exception of the promise in `test_queue_model.py` applies to it.
+        is_deleted: it has no task, and the user has deleted it with a clone.
     """
 
     name: str
     traits: Collection[str] = ()
     rejections: int = 0
     is_dropped: bool = False
-    is_untraceable: bool = False
-    may_be_set_aside: bool = False  # after an edited squash, a clone may lack the deleted commits to compare it with
+    reported_version: int = -1
+    is_disguised: bool = False
+    is_deleted: bool = False
 
     @property
     def is_task(self) -> bool:
@@ -59,7 +62,8 @@ def unique_line(text: str) -> str:
 
 def describe_work(work: ToyWork, version: int) -> str:
     """Return the content of `work/NAME`."""
-    return f"{TYPO[0]} {unique_line(work.name)}traits {' '.join(work.traits)}\nversion {version} of {work.name}\n"
+    words = " ".join(hashlib.sha256(f"{work.name} {number}".encode()).hexdigest()[:6] for number in range(12))
+    return f"{TYPO[0]} {words}\ntraits {' '.join(work.traits)}\nversion {version} of {work.name}\n"
 
 
 def names_in(files: Files, folder: str) -> list[str]:

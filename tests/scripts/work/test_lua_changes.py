@@ -361,18 +361,55 @@ async def test_drop_keeps_an_earlier_question(ledger: Ledger, changes: ChangeLed
 
 
 async def test_drop_of_work_in_the_target(ledger: Ledger, changes: ChangeLedger) -> None:
-    """A merged change cannot be dropped until the target is reset, and a probably merged one is only closed."""
+    """A merged change can neither land again nor be dropped, and a probably merged one is only closed."""
+    merged = await changes.landed()
+    await changes.report(merged, "merged")
+    assert (await changes.report(merged, "landed")).state == "merged"
+    with pytest.raises(Conflict):
+        await changes.drop(merged)
+
     n = await changes.landed()
     dependent = await ledger.create(depends_on=[n])
-    await changes.report(n, "merged")
-    with pytest.raises(Conflict):
-        await changes.drop(n)
-    assert (await changes.report(n, "landed")).is_in_series
-
     await changes.report(n, "probably_merged")
     assert (await changes.drop(n)).state == "dropped"
     assert (await ledger.get(n)).status == "completed"
     assert await changes.claim_all() == [dependent]
+
+
+@pytest.mark.parametrize("state", ["merged", "probably_merged"])
+async def test_a_retry_restores_a_merged_change(ledger: Ledger, changes: ChangeLedger, state: str) -> None:
+    """Its task needs work again, also if the merge is reported once more, and its dependents wait for it."""
+    n = await changes.landed()
+    await ledger.create(depends_on=[n])
+    await changes.report(n, state)
+    await ledger.retry(n)
+    change = await changes.report(n, "merged")
+    assert (change.is_being_restored, change.is_done, change.state) == (True, False, "evicted")
+    assert await changes.claim_all() == [n]
+
+
+async def test_a_task_waits_for_an_evicted_part_of_its_dependency(ledger: Ledger, changes: ChangeLedger) -> None:
+    """The update that names the part releases the task, although the dependency itself is completed."""
+    part = await changes.landed()
+    await changes.report(part, "evicted")
+    n = await changes.queued()
+    await changes.update(n, "working", dependsOn=[f"t-{part}"])
+    assert await changes.claim_all() == [part]
+
+
+@pytest.mark.parametrize("command", ["cancel", "delete"])
+async def test_a_cancelled_part_does_not_block_its_parent(ledger: Ledger, changes: ChangeLedger, command: str) -> None:
+    """The parent asks, and after the answer waits only for its other part."""
+    parent = await changes.queued()
+    first, second = await changes.split(parent)
+    await ledger.release(first, WORKER)
+    await getattr(ledger, command)(first)
+    question = (await ledger.get(parent)).question
+    assert question
+    assert question.text.startswith(f"Its part t-{first} was cancelled.")
+    await changes.answer(parent, text="Go on")
+    await ledger.complete(second, WORKER)
+    assert await changes.claim_all() == [parent]
 
 
 async def test_unaccepted_merge_is_reported(ledger: Ledger, changes: ChangeLedger) -> None:

@@ -560,7 +560,8 @@ add_commands(
         name="retry",
         command="task.retry",
         request_type=f"{MODEL}:TaskRetryRequest",
-        help="Return a finished task to the queue. A dead letter needs the operator's or a member's token.",
+        help="Return a finished task to the queue. If its change was merged, a worker restores it. "
+        "A dead letter needs the operator's or a member's token.",
         example="claudebench task retry t-1 --token-file ~/.local/share/claudebench/token",
         arguments=("id",),
     ),

@@ -190,8 +190,9 @@ class InteractiveReview:
     def _send_draft(self, change: ShownChange, *, ask: bool) -> bool:
         name = change.item.id
         reason, comments = change.draft.read()
-        if ask:
-            output.print_rows([line] for line in results.describe_draft(reason, comments))
+        warnings = list(results.warn_of_rejection(decisions.find_dependants(self._client, name)))
+        if ask or warnings:
+            output.print_rows([line] for line in (*results.describe_draft(reason, comments), *warnings))
             if not click.confirm(f"Send {name} back to its agent with this?", default=True):
                 return False
         author = current_user_name()

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from claudebench.work.review.decisions import (
         AffectedChange,
+        AffectedWork,
         DropPreview,
         MergePreview,
         ReviewAllowance,
@@ -54,6 +55,14 @@ def describe_draft(reason: str, comments: list[LineComment]) -> Iterator[str]:
         yield f"  {place}: {shorten(comment.text)}"
 
 
+def warn_of_rejection(affected: AffectedWork) -> Iterator[str]:
+    """Yield what a rejection would do to other work."""
+    for name in affected.changes:
+        yield f"{name} builds on it, and could not be merged before the revision"
+    for task in affected.tasks:
+        yield f"{task.id} depends on it, and would wait for the revision: {shorten(task.text)}"
+
+
 def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
     """Yield who gets the rejected change, and which tasks wait for it."""
     if not rejection.agent:
@@ -64,6 +73,8 @@ def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
         yield f"{rejection.id} is back with {rejection.agent}, in the same conversation"
     if rejection.was_merged:
         yield "it is already merged, so the correction will be a commit of its own"
+    for name in rejection.held_back:
+        yield f"{name} builds on it, and cannot be merged before the revision"
     for task in rejection.dependents:
         yield f"{task.id} depends on it, and waits for the revision: {shorten(task.text)}"
     if rejection.obstacle:

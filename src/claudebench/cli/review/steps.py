@@ -30,7 +30,8 @@ from claudebench.work.model import list_names
 from claudebench.work.programs.sandbox.server_check import require_closed_server
 from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review import decisions, overview
-from claudebench.work.review.repository import open_saved_repository, read_reviewed_series
+from claudebench.work.review.lost_merges import report_lost_merges
+from claudebench.work.review.repository import find_change, open_saved_repository, read_reviewed_series
 from claudebench.work.runner.project.sandbox_choice import SANDBOX_ON, require_sandbox
 
 if TYPE_CHECKING:
@@ -157,8 +158,12 @@ class TerminalReview:
         self._print(rewording, results.describe_rewording(rewording))
 
     def reject(self, name: str, reason: str) -> None:
-        """Return a change to its agent."""
+        """Return a change to its agent. On a terminal, ask first if that affects other work."""
         series, _ = self._try_to_read_series()
+        if sys.stdin.isatty() and not self._json:  # a rejection loses nothing, so a script needs no `--yes`
+            change = find_change(self.client, series, name)
+            warnings = list(results.warn_of_rejection(decisions.find_dependants(self.client, change.name)))
+            _confirm(warnings, f"Send {change.name} back?", "Nothing was sent back")
         rejection = self.run(decisions.reject(self.client, series, name, reason, current_user_name()))
         self._print(rejection, results.describe_rejection(rejection))
 
@@ -201,7 +206,10 @@ class TerminalReview:
     def read_series(self) -> ReviewedSeries:
         repository = self.run(open_saved_repository(Path.cwd(), self.client, self._progress.emit))
         landing = LandingSeries(repository, self.lock_client, self._progress.emit, as_async(self.client))
-        return self.run(read_reviewed_series(repository, landing))
+        series = self.run(read_reviewed_series(repository, landing))
+        for line in self.run(report_lost_merges(series)):
+            output.print_note(line)
+        return series
 
     def _try_to_read_series(self) -> tuple[ReviewedSeries | None, str]:
         """Return the series, or None and the reason. The server's records are then the only source."""

@@ -23,6 +23,7 @@ from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.presets.unattended import find_programs, require_guard
 from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review.executor import HEARTBEAT_S, executing_decisions
+from claudebench.work.review.lost_merges import report_lost_merges
 from claudebench.work.review.repository import ReviewedSeries, find_change, open_saved_repository, read_reviewed_series
 from claudebench.work.runner.revisions import RejectionReviser
 from claudebench.work.worktrees.checkout import open_checkout
@@ -66,6 +67,8 @@ async def _execute_decisions(review: TerminalReview, name: str | None) -> None:
     landing = LandingSeries(repository, review.lock_client, _print_progress, as_async(client))
     announce_sandbox(repository, client.url)
     series = await read_reviewed_series(repository, landing)  # the server learns what was merged or committed by hand
+    for line in await report_lost_merges(series):
+        output.print_note(line)
     page = f"/w/{as_exact(client.workspace)}/review" if client.workspace else "/review"
     if name:
         page += f"?id={find_change(client, series, name).name}"

@@ -373,15 +373,15 @@ class AsyncChangeCommands(AsyncCommandGroup):
     async def update(
         self, task_id: str, epoch: int, series: str,
         state: Literal["check_failed", "checking", "conflict", "queued", "working"], *, revision: int | None = None,
-        repairs: int | None = None, depends_on: Sequence[str] | None = None, reason: str | None = None,
-        is_repair: bool | None = None, details: CodeChange | None = None,
+        repairs: int | None = None, depends_on: Sequence[str] | None = None, missing: Sequence[str] | None = None,
+        reason: str | None = None, is_repair: bool | None = None, details: CodeChange | None = None,
         findings: Sequence[ScreeningFinding] | None = None, **options: Unpack[CallOptions],
     ) -> ChangeRecord:
         """Record the progress of a task's change. Only the task's holder can."""
         return await self._run(
             "change.update", ChangeRecord, options, taskId=task_id, epoch=epoch, series=series, state=state,
-            revision=revision, repairs=repairs, dependsOn=depends_on, reason=reason, isRepair=is_repair,
-            details=details, findings=findings,
+            revision=revision, repairs=repairs, dependsOn=depends_on, missing=missing, reason=reason,
+            isRepair=is_repair, details=details, findings=findings,
         )
 
 

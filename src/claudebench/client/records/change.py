@@ -18,6 +18,7 @@ from claudebench.client.records import old_sentences
 
 CHANGE_ID_LENGTH = 12
 OUTCOMES_MAX = 100  # in one call of `change.record`
+OVERLAPS_MAX = 100  # of one change
 FINDINGS_MAX = 20  # of one revision
 FINDING_TEXT_MAX = 200
 REVISION_MAX = 1_000_000_000
@@ -31,6 +32,7 @@ ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "
 RevisionNumber = Annotated[int, Meta(ge=0, le=REVISION_MAX)]
 Fingerprint = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$(?!\n)", extra={"form": "32 hexadecimal digits"})]
 CommitId = Annotated[str, Meta(max_length=64)]
+ChangeName = Annotated[str, Meta(max_length=16)]
 CiState = Literal["none", "pending", "passed", "failed", "needs_person"]
 
 
@@ -229,6 +231,9 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     rejected_revision: Annotated[
         int, Meta(description="This revision and earlier ones can only be merged together with a later one")
     ] = 0
+    restored_revision: Annotated[
+        int, Meta(description="The latest merged revision that a retry of its task has asked to land again")
+    ] = 0
     removed_revision: Annotated[
         int, Meta(description="This revision and earlier ones must leave the series, for any reason")
     ] = 0
@@ -244,6 +249,12 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
         list[str], Meta(description="Its commits when it was last seen in the series, oldest first")
     ] = []
     depends_on: Annotated[list[str], Meta(description="The tasks whose changes it builds on")] = []
+    overlaps: Annotated[
+        list[str], Meta(description="The unmerged changes whose lines it touches, by their task's id or their own")
+    ] = []
+    continues_without: Annotated[
+        list[str], Meta(description="The tasks in `dependsOn` whose missing changes the user has accepted")
+    ] = []
     reason: Annotated[str, Meta(description="Why it is in this state, such as the user's reason for a rejection")] = ""
     cause: Annotated[str, Meta(description="After feedback on its pull request: what has happened, in a clause")] = ""
     is_taken_over: Annotated[bool, Meta(description="It is rejected only because its user has taken it over")] = False
@@ -281,6 +292,11 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     updated_at: str = ""
 
     @property
+    def name(self) -> str:
+        """What the user calls the change: its task's id, or its own id if it has no task on this server."""
+        return self.task_id or self.id
+
+    @property
     def is_in_series(self) -> bool:
         """Whether the series should have a revision of this change."""
         return self.landed_revision > max(self.removed_revision, self.merged_revision)
@@ -293,16 +309,26 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     @property
     def is_done(self) -> bool:
         """Whether the task needs no more work: its latest landed revision is accepted, and in the series or merged."""
-        if self.landed_revision <= max(self.rejected_revision, self.dropped_revision):
+        if self.landed_revision <= max(self.rejected_revision, self.dropped_revision, self.restored_revision):
             return False
         if self.state is ChangeState.PROBABLY_MERGED:  # another run would undo the reviewer's edit
             return True
         return self.is_in_series or self.merged_revision >= self.landed_revision
 
     @property
+    def is_being_restored(self) -> bool:
+        """Whether the user has retried the task of a merged change, and the change has not landed again."""
+        return self.restored_revision >= self.landed_revision > self.dropped_revision
+
+    @property
     def awaits_revision(self) -> bool:
         """Whether the user has rejected the change, and no later revision has landed."""
         return self.rejected_revision > 0 and self.rejected_revision >= self.landed_revision
+
+    @property
+    def required_ids(self) -> list[str]:
+        """The tasks whose changes the series must have for it."""
+        return [task_id for task_id in self.depends_on if task_id not in self.continues_without]
 
     @property
     def waiting_message(self) -> NewMessage | None:
@@ -334,6 +360,10 @@ class ChangeOutcome(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=
     revision: RevisionNumber
     commits: list[CommitId] = []
     merged_into: CommitId = ""
+    overlaps: Annotated[
+        Annotated[list[ChangeName], Meta(max_length=OVERLAPS_MAX)] | None,
+        Meta(description="Replaces the changes whose lines it touches, if it is set"),
+    ] = None
     reason: str = ""
     details: Annotated[CodeChange | None, Meta(description="Replaces the stored details and diff, if it is set")] = None
 

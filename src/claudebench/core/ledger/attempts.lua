@@ -25,9 +25,6 @@ local function exceed_limit(t)
     '{' .. task_members(t) .. ',"from":"' .. previous_owner .. '","reason":"time limit","error":' .. error .. '}')
 end
 
-local LOST_MAX = 10 -- a task that has lost this many workers probably crashes them
-local RELEASES_MAX = 20 -- a task that was released this often probably cannot be done
-
 -- Releases a task without using up an attempt, or with `error` makes it a dead letter. Returns the event's position.
 local function release_or_fail(t, why, error)
   local previous_owner = t.owner
@@ -41,6 +38,7 @@ end
 
 -- Releases a task whose worker stopped without a report. Returns the event's position.
 local function lose_task(t, why)
+  local LOST_MAX = 10 -- a task that has lost this many workers probably crashes them
   if t.status == 'in_progress' then t.lost = t.lost + 1 end
   local error
   if t.lost >= LOST_MAX then error = '"the task lost its worker ' .. t.lost .. ' times"' end
@@ -49,6 +47,7 @@ end
 
 -- Releases a task at its worker's request. Returns the event's position.
 local function give_back(t, why)
+  local RELEASES_MAX = 20 -- a task that was released this often probably cannot be done
   if not t.options.placed_ms then t.releases = t.releases + 1 end
   local error
   if t.releases >= RELEASES_MAX then error = '"workers released the task ' .. t.releases .. ' times"' end

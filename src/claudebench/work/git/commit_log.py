@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.git.command import GitError
 
@@ -19,6 +19,7 @@ DIFF_OPTIONS = ("-r", "--no-renames", "--ignore-submodules=none")  # otherwise `
 PATCH_SETTINGS = ("-c", "core.bigFileThreshold=2m", "-c", "core.quotePath=true", "--literal-pathspecs")
 END_OF_PATCH = "\nend of patch\n"
 MODE = re.compile(r"^(old|deleted file|new|new file) mode \d+$", re.MULTILINE)
+HUNK_HEADER = re.compile(r"^@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@", re.MULTILINE)
 BINARY_BLOBS = re.compile(r"^index (\w+)\.\.(\w+).*\nBinary files ", re.MULTILINE)
 USABLE_NAME = re.compile(r"""[^\x00- .,:;<>"'\\]""")  # git trims these characters from a name
 STRAY_BYTES_AS_LATIN_1 = {0xDC00 + byte: byte for byte in range(0x80, 0x100)}  # the keys come from `os.fsdecode`
@@ -63,6 +64,15 @@ A mode or a binary blob is a line too. It ends with a line break, so no file's c
 """
 
 
+class LineHunk(NamedTuple):
+    """The lines that a commit replaces, and those that replace them. They count from 0, and an end is exclusive."""
+
+    old_start: int
+    old_end: int
+    new_start: int
+    new_end: int
+
+
 async def read_log(git: Git, revisions: Iterable[str], *options: str) -> list[LoggedCommit]:
     """Return the commits that `git rev-list` selects."""
     layout = ("--no-commit-header", "--encoding=UTF-8", "--date=raw", "--format=%x00%H %T %P%n%an%n%ae%n%ad%n%B")
@@ -97,17 +107,49 @@ async def read_patches(git: Git, commits: Sequence[LoggedCommit], paths: Collect
 
     The list ends before the first patch that does not fit into `PATCH_BYTES_MAX`. No patch is incomplete.
     """
+    return [_parse_patch(text) for text in await _read_diffs(git, commits, "--", *paths)]
+
+
+async def read_hunks(git: Git, commits: Sequence[LoggedCommit]) -> list[dict[str, list[LineHunk]]]:
+    """Return where each commit changes its files, by path. A file that is created, deleted or binary has no hunks.
+
+    The list can end early, like that of `read_patches`.
+    """
+    texts = await _read_diffs(git, commits, "--histogram", "--no-prefix", "--")  # the algorithm of git's merges
+    return [_parse_hunks(text) for text in texts]
+
+
+async def _read_diffs(git: Git, commits: Sequence[LoggedCommit], *arguments: str) -> list[str]:
     git = replace(git, options=(*git.options, *PATCH_SETTINGS))
     options = ("--stdin", "--always", "--patch", "--unified=0", "--full-index", *DIFF_OPTIONS)
     # Git echoes an input line that is no commit id. The echo proves that the patch before it is complete.
     stdin = "".join(f"{commit.id} {commit.parent}{END_OF_PATCH}" for commit in commits).encode()
-    output = await git.run("diff-tree", *options, "--", *paths, stdin=stdin, bytes_max=PATCH_BYTES_MAX)
-    patches = []
-    for commit, text in zip(commits, f"{output}\n".split(END_OF_PATCH)[:-1], strict=False):
+    output = await git.run("diff-tree", *options, *arguments, stdin=stdin, bytes_max=PATCH_BYTES_MAX)
+    texts = f"{output}\n".split(END_OF_PATCH)[:-1]
+    for commit, text in zip(commits, texts, strict=False):
         if not text.startswith(commit.id):
             raise GitError(f"git diff-tree cannot read the commit {commit.id}")
-        patches.append(_parse_patch(text))
-    return patches
+    return texts
+
+
+def _parse_hunks(text: str) -> dict[str, list[LineHunk]]:
+    hunks_by_path = {}
+    for section in text.split("\ndiff --git ")[1:]:
+        header = section.partition("\n@@")[0]
+        names = header.partition("\n")[0]
+        path = names[: len(names) // 2]  # without renames, the line has the same name twice
+        hunks = [LineHunk(*_to_range(*found[:2]), *_to_range(*found[2:])) for found in HUNK_HEADER.findall(section)]
+        is_created_or_deleted = any(mode[1].endswith("file") for mode in MODE.finditer(header))
+        if hunks or is_created_or_deleted or BINARY_BLOBS.search(header):  # a new mode alone conflicts with nothing
+            hunks_by_path[path] = [] if is_created_or_deleted else hunks
+    return hunks_by_path
+
+
+def _to_range(line: str, count: str) -> tuple[int, int]:
+    """Convert a hunk header's numbers. An empty range names the line before it."""
+    length = int(count or 1)
+    start = int(line) - 1 if length else int(line)
+    return start, start + length
 
 
 def _parse_patch(text: str) -> Patch:

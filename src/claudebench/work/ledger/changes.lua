@@ -8,6 +8,7 @@
 --   epoch           the task's epoch when its holder last wrote the change
 --   queued_ms       since when it has been queued or checking
 --   is_repair       the state is `working`, and the agent repairs the change; nil if no worker has stated it
+--   missing         the tasks that it builds on and that its series lacks, while its task asks about them
 --   listed_in       the series whose list has it
 --   details_revision, details_digest   the landed revision that the latest details describe, and its digest
 --   earlier_revisions                  the other landed revisions whose details are kept, newest first
@@ -33,6 +34,8 @@ end
 local function is_in_series(c) return c.landed_revision > math.max(c.removed_revision, c.merged_revision) end
 
 local function awaits_revision(c) return c.rejected_revision > 0 and c.rejected_revision >= c.landed_revision end
+
+local function is_being_restored(c) return c.restored_revision and c.restored_revision >= c.landed_revision end
 
 local function accepts_revision(c, revision) return revision > math.max(c.rejected_revision, c.removed_revision) end
 
@@ -126,7 +129,7 @@ local function emit_change(c, verb, revision, is_unaccepted)
   return emit('change.' .. verb, c.n and c.task_id or c.id, payload)
 end
 
--- Records that no further revision of a change will come. This withdraws its rejection.
+-- Records that no further revision of a change will come. This withdraws its rejection or its restoration.
 local function keep_as_it_is(c)
   local state = 'set_aside'
   if c.landed_revision == 0 then -- its task has only planned parts
@@ -139,6 +142,7 @@ local function keep_as_it_is(c)
     state = 'merged'
   end
   c.rejected_revision = math.min(c.rejected_revision, math.max(c.landed_revision - 1, 0))
+  c.restored_revision = nil
   local is_new_state = state ~= c.state
   if is_new_state then enter_state(c, state) end
   store_change(c)

@@ -10,7 +10,6 @@
 -- While it is active, each task that has worked for it has the option `pull_root`. The root's field `pullRequest` names
 -- its latest series, and `pullRequests` counts them.
 local AUTOMATIC_ROUNDS_MAX = 3 -- as in client/records/pull_request.py
-local ENDED_PULLS_MAX = 10000
 local PULL_TASKS_MAX = 3000 -- more than two levels of splits create
 
 local function is_pull_series(name) return string.find(name, '^shared/pull/') ~= nil end
@@ -123,6 +122,7 @@ end
 
 -- Saves a merged or closed record, and deletes the oldest one if there are too many.
 local function store_ended_pull(p)
+  local ENDED_PULLS_MAX = 10000
   p.delivered = {}
   p.reply = nil
   p.reply_key = nil

@@ -8,6 +8,7 @@ local function is_task_worktree(value) return value ~= nil and string.find(value
 -- Must match `ChangeRecord.is_done` in client/records/change.py.
 local function is_change_done(c)
   if c.landed_revision <= math.max(c.rejected_revision, c.dropped_revision) then return false end
+  if is_being_restored(c) then return false end
   return c.state == 'probably_merged' or is_in_series(c) or c.merged_revision >= c.landed_revision
 end
 

@@ -389,7 +389,7 @@ class BatchLander:
 
         extended = [*steps, ReplayStep(entry.commit, merged.tree)]
         is_correction = any(step.source.change_id == change_id for step in steps)
-        if is_correction and not await self._is_merged_locally(view.changes[change_id].commits[-1]):
+        if is_correction and not await self._is_merged_locally(view, view.changes[change_id].commits[-1]):
             extended = await replayer.fold(view.tips.target, extended)
         entry.held_by = await self._find_hold(entry)
         if entry.held_by:
@@ -405,7 +405,7 @@ class BatchLander:
         commit = view.find_rewritable(entry.commit.change_id) if entry.submission.is_reworded else None
         if not commit or without_task_trailer(commit.message) == without_task_trailer(entry.submission.message):
             return False
-        return not await self._is_merged_locally(commit)
+        return not await self._is_merged_locally(view, commit)
 
     async def _find_unresolved(self, view: SeriesView, entry: QueueEntry, tree: str) -> list[str]:
         """Return a pull request's conflicts with its target that are new to a revision, or still have markers."""
@@ -420,8 +420,11 @@ class BatchLander:
         changed = await self._repository.replayer.list_paths(before, after)
         return sorted(filter(is_ci_file, changed - entry.paths))
 
-    async def _is_merged_locally(self, commit: SeriesCommit) -> bool:
+    async def _is_merged_locally(self, view: SeriesView, commit: SeriesCommit) -> bool:
         """Return whether the user has merged a revision, but not pushed it yet."""
+        record = view.records.get(commit.change_id)
+        if record and record.is_unpushed:
+            return True
         local_target = await self._series.refs.read_local_target()
         if not local_target or not self._repository.project.remote:
             return False

@@ -10,6 +10,7 @@ import hashlib
 import json
 import re
 from dataclasses import dataclass, replace
+from graphlib import TopologicalSorter
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.client.records.change import CHANGE_ID_LENGTH
@@ -52,10 +53,18 @@ class BranchContent(NamedTuple):
     is_linear: bool
 
 
-async def read_commits(git: Git, ids: Iterable[str]) -> list[SeriesCommit]:
-    """Return commits in the given order. An id is skipped unless this clone has it as a commit with one parent."""
+async def read_commits(git: Git, ids: Iterable[str], *, in_order: bool = False) -> list[SeriesCommit]:
+    """Return commits in the given order or, with `in_order`, each after its parent.
+
+    An id is skipped unless this clone has it as a commit with one parent.
+    """
     commits = await _look_up(git, ids)
-    return await _identify_all(git, [commit for commit in commits if commit.has_one_parent])
+    found = await _identify_all(git, [commit for commit in commits if commit.has_one_parent])
+    if not in_order:
+        return found
+    by_id = {commit.id: commit for commit in found}
+    order = TopologicalSorter({commit.id: [commit.parent] for commit in found}).static_order()
+    return [by_id[commit_id] for commit_id in order if commit_id in by_id]
 
 
 async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: Iterable[str]) -> BranchContent:

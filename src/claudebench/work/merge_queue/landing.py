@@ -16,9 +16,17 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from claudebench.client.generated.types import ChangeRevision
-from claudebench.client.records.change import ChangeOutcome, ChangeState, CheckResult, CodeChange
+from claudebench.client.records.change import (
+    OVERLAPS_MAX,
+    ChangeOutcome,
+    ChangeRecord,
+    ChangeState,
+    CheckResult,
+    CodeChange,
+)
 from claudebench.errors import Conflict, Stale
 from claudebench.work.merge_queue.checker import CheckRequest, CheckRun
+from claudebench.work.merge_queue.overlaps import find_overlaps
 from claudebench.work.merge_queue.refs import LandingRefs
 from claudebench.work.merge_queue.replay import ReplayStep, top_of, with_message
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
@@ -32,6 +40,7 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.work.merge_queue.checks import CheckedCommit
+    from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
@@ -56,10 +65,10 @@ class LandingSeries(Series):
         self._emit = emit
         self._reader = SeriesReader(repository.git, refs, self.records)
 
-    async def read(self, *, strict: bool = True, target: str = "") -> SeriesView:
+    async def read(self, *, strict: bool = True, target: str = "", needed: Collection[str] = ()) -> SeriesView:
         """Return the series without waiting for the turn. `SeriesReader.read` describes the arguments."""
         async with self._publishing:
-            view = await self._reader.read(strict=strict, target=target)
+            view = await self._reader.read(strict=strict, target=target, needed=needed)
         if not self._repository.screener.is_loaded:  # only now has the target been fetched
             await self._repository.screener.load_values()
         if self._repository.project.remote:  # without a remote, this clone has run every check itself
@@ -83,6 +92,13 @@ class LandingSeries(Series):
             return WorkBase(top_of(view.tips.target, commits))
         view, checked = await self._rebuild()
         return WorkBase(top_of(view.tips.target, checked.commits))
+
+    async def find_missing(self, task_ids: Collection[str]) -> dict[str, str]:
+        """Return those of some tasks whose changes the series lacks, as in `SeriesView.missing`."""
+        if not task_ids:
+            return {}
+        view = await self.read(needed=task_ids)
+        return {task_id: reason for task_id, reason in view.missing.items() if task_id in task_ids}
 
     async def find_hook_base(self, base: str) -> str:
         """Return `base` itself."""
@@ -145,24 +161,37 @@ class LandingSeries(Series):
             await self._finish_drops(view)
         if not view.findings:
             return view
-        for finding in view.findings:
-            if finding.state is ChangeState.LANDED:
-                finding.details = (await self._describe_found(view, view.changes[finding.id])).details
-        for change in view.unproven:
-            if await self.refs.keep_locally(change.saved_branch, change.commits[-1].id):
-                text = f"{change.name} was merged with other content. The original is saved on {change.saved_branch}."
-                self._emit(ProgressEvent(ProgressKind.KEPT, text))
+        if landings := [finding for finding in view.findings if finding.state is ChangeState.LANDED]:
+            check = await self.checks.find_pass(view.tips.landed) or CheckResult("unchecked")
+            overlaps = await self.read_overlaps(view, view.commits)
+            for finding in landings:
+                outcome = await self._repository.describe_missed_landing(view.changes[finding.id], check)
+                finding.details = outcome.details
+                finding.overlaps = overlaps[finding.id]
+        await self.refs.keep_merged(view.merged_commits)
         # An edited squash is only recognised as a whole, so record its merges and probable merges together.
         # If the host has deleted the branch, a second read would take the unrecorded ones for removed by hand.
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
         await self._remove(probable, view.findings)
         return await self.read()
 
-    async def _describe_found(self, view: SeriesView, change: SeriesChange) -> ChangeOutcome:
-        if change.revision <= change.record.landed_revision:  # the user has taken it out of the target again
-            return await self._describe_again(change)
-        check = await self.checks.find_pass(view.tips.landed) or CheckResult("unchecked")
-        return await self._repository.describe_missed_landing(change, check)
+    async def read_overlaps(self, view: SeriesView, commits: Sequence[SeriesCommit]) -> dict[str, list[str]]:
+        """Return the `overlaps` of the changes to which the commits of a series belong, by change id."""
+        changes = view.group(commits)
+        overlaps = await find_overlaps(self._repository.git, commits)
+        return {
+            change_id: sorted(changes[other].name for other in overlaps[change_id])[:OVERLAPS_MAX]
+            for change_id in changes
+        }
+
+    async def evict_missing(self, record: ChangeRecord) -> None:
+        """Reopen the task of a change that has landed where this clone cannot read it."""
+        reason = "has landed in a clone that its worker cannot read"
+        async with self.take_turn() as view:
+            if record.id not in view.changes:
+                state = ChangeState.EVICTED
+                outcome = ChangeOutcome(id=record.id, state=state, revision=record.landed_revision, reason=reason)
+                await self.records.record([outcome])
 
     async def _finish_drops(self, view: SeriesView) -> None:
         """Save the changes dropped on the dashboard, and cancel their tasks unless the user had merged them."""
@@ -205,15 +234,20 @@ class LandingSeries(Series):
         for removal in checked.removals:
             if removal.state is ChangeState.DROPPED:
                 dropped_paths |= await self._list_paths(removal.change)
+        overlaps = await self.read_overlaps(view, checked.commits)
         for change in changes:
             outcome = change.outcome(ChangeState.LANDED)
-            is_outdated = change.record.commits != outcome.commits or change.record.series != self.name
+            record = change.record
+            recorded = (record.commits, record.series, record.overlaps)
+            is_outdated = recorded != (outcome.commits, self.name, overlaps[change.id])
             if is_outdated and change.id not in new_by_id:
                 # The stored diff would still show dropped lines as its context.
-                is_in_review = change.record.state is ChangeState.LANDED
+                is_in_review = record.state is ChangeState.LANDED
                 if is_in_review and dropped_paths and dropped_paths & await self._list_paths(change):
                     outcome = await self._describe_again(change)
                 landings.append(outcome)
+        for landing in landings:
+            landing.overlaps = overlaps[landing.id]
         if not view.is_linear:
             await self.refs.back_up(view.tips.landed, f"The merge commits of {LANDED} are left out")
         await self._remove(checked.removals)

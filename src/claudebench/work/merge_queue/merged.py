@@ -4,8 +4,8 @@ A commit is *certainly* merged if replaying it, alone or with the commits before
 also tried on the target's earlier commits, because the user may have edited the same lines since. Replays cost
 processes, so a comparison of the changed lines first selects the few that can succeed.
 
-A commit is *probably* merged if the target has an edited copy of it (`edited_copies.py`), and it no longer applies, or
-would only bring back lines that a later copied commit has removed.
+A commit is *probably* merged if the target has a similar one (`similarity.py`), and it no longer applies, or would
+only bring back words that a later merged commit has removed.
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from dataclasses import replace
+from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.git.commit_log import read_log, read_patches, read_paths
 from claudebench.work.git.merging.three_way import merge
-from claudebench.work.merge_queue.edited_copies import find_edited_copies
+from claudebench.work.merge_queue.similarity import FileWord, PatchWords
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -31,11 +32,29 @@ PREFIXES_MAX = 4  # that are replayed
 PATH_CHARACTERS_MAX = 30_000  # on git's command line
 
 
+class TargetCopy(Enum):
+    """How a commit of the target has our edits."""
+
+    EXACT = auto()
+    MIXED = auto()  # with other edits
+
+
 class MergedCommits(NamedTuple):
-    """The ids of the commits that the target certainly has, and of the others that it probably has."""
+    """The ids of the commits that the target certainly has, and of the others that it probably has.
+
+    `mixed` are those of the certain ones that have reached the target in one commit with other edits.
+    """
 
     certain: set[str]
     probable: set[str]
+    mixed: set[str]
+
+    def add(self, commits: Sequence[LoggedCommit], copy: TargetCopy) -> None:
+        """Note that the target certainly has some commits."""
+        ids = {commit.id for commit in commits}
+        self.certain.update(ids)
+        if copy is TargetCopy.MIXED:
+            self.mixed.update(ids)
 
     def has_copies(self, commits: Sequence[LoggedCommit]) -> bool:
         """Return whether the target has each of the commits, at least probably."""
@@ -64,7 +83,7 @@ async def find_merged(git: Git, commits: Sequence[LoggedCommit], target: str) ->
     """Return the commits that the target has. `commits` are in the order of their series, and may have gaps."""
     ids = {commit.id for commit in commits}
     if target not in ids and all(commit.parent == target or commit.parent in ids for commit in commits):
-        return MergedCommits(set(), set())  # the target has not moved
+        return MergedCommits(set(), set(), set())  # the target has not moved
 
     # A commit's fork point is its latest ancestor in the target. Only the target's later commits can be copies of it.
     fork_points: dict[str, str] = {}
@@ -75,7 +94,7 @@ async def find_merged(git: Git, commits: Sequence[LoggedCommit], target: str) ->
         if commit.id in fork_points:
             by_fork_point[fork_points[commit.id]].append(commit)
 
-    merged = MergedCommits(certain=ids - fork_points.keys(), probable=set())
+    merged = MergedCommits(certain=ids - fork_points.keys(), probable=set(), mixed=set())
     for fork_point, group in by_fork_point.items():
         options = ("--topo-order", "--reverse", f"--max-count={TARGET_COMMITS_MAX}")
         if target_commits := await read_log(git, [target, f"^{fork_point}"], *options):
@@ -99,53 +118,59 @@ async def _compare_content(
     ours, theirs = await asyncio.gather(read_patches(git, commits), read_patches(git, versions, paths))
     if not theirs:
         return  # too large to compare
-    target = TargetVersions(git, versions, theirs)
+    target = TargetVersions(git, versions, theirs, parents={commit.id: commit.parent for commit in target_commits})
 
-    prefix = await _find_merged_prefix(git, commits, ours, target)
-    merged.certain.update(commit.id for commit in prefix)
+    prefix, copy = await _find_merged_prefix(git, commits, ours, target)
+    if copy:
+        merged.add(prefix, copy)
     if len(prefix) == len(commits):
         return
 
-    copied_indexes = await asyncio.to_thread(find_edited_copies, ours, theirs)
-    superseded_indexes = _find_superseded(ours, copied_indexes, target)
+    similar = await asyncio.to_thread(_find_similar, ours, theirs)
     unmerged_edits: set[LineEdit] = set()
     for index, (commit, patch) in enumerate(zip(commits, ours, strict=False)):
         if commit.id in merged.certain:
             continue
         edits = _net_edits(patch)
-        has_copy = index in copied_indexes
         # A commit that undoes an unmerged one changes nothing on the target, but the series still needs it.
         is_needed = any(edit.opposite in unmerged_edits for edit in edits if edit.has_words)
-        is_candidate = not is_needed and (has_copy or target.has_edits(edits))
-        if is_candidate and await target.contains(commit.parent, commit.id, edits):
-            merged.certain.add(commit.id)
-        elif index in superseded_indexes or (has_copy and await target.conflicts_with(commit)):
+        is_candidate = not is_needed and (index in similar.indexes or target.has_edits(edits))
+        if is_candidate and (copy := await target.find_copy(commit.parent, commit.id, edits)):
+            merged.add([commit], copy)
+        elif index in similar.superseded or (index in similar.indexes and await target.conflicts_with(commit)):
             merged.probable.add(commit.id)
         else:
             unmerged_edits |= edits
 
 
-def _find_superseded(patches: list[Patch], copied_indexes: set[int], target: TargetVersions) -> set[int]:
-    """Return the indexes of the copied patches that the target has only in part, as later copied ones undo the rest.
+class SimilarPatches(NamedTuple):
+    """The indexes of the patches that resemble one of the target's. Later ones partly undo the `superseded`."""
 
-    Such a patch can apply without a conflict, but would only bring the undone lines back.
-    """
-    superseded = set()
-    later_edits: set[LineEdit] = set()
-    for index in sorted(copied_indexes, reverse=True):
-        edits = {edit for edit in _net_edits(patches[index]) if edit.has_words}
-        missing = {edit for edit in edits if not target.has_edits({edit})}
-        if missing != edits and any(edit.opposite in later_edits for edit in missing):
-            superseded.add(index)
-        later_edits |= edits
-    return superseded
+    indexes: set[int]
+    superseded: set[int]
+
+
+def _find_similar(ours: list[Patch], theirs: list[Patch]) -> SimilarPatches:
+    candidates = [PatchWords.of(patch) for patch in theirs]
+    target_words = {word for candidate in candidates for word in candidate.added}
+    similar = SimilarPatches(set(), set())
+    removed_later: set[FileWord] = set()  # a squash has no trace of these
+    for index in reversed(range(len(ours))):
+        words = PatchWords.of(ours[index])
+        if any(words.resembles(candidate, without=removed_later) for candidate in candidates):
+            similar.indexes.add(index)
+            if words.added & removed_later:
+                similar.superseded.add(index)
+            removed_later |= words.removed - target_words
+    return similar
 
 
 class TargetVersions:
     """The target's new commits with their edits: first the target itself, then the others from the oldest."""
 
-    def __init__(self, git: Git, commits: list[LoggedCommit], patches: list[Patch]) -> None:
+    def __init__(self, git: Git, commits: list[LoggedCommit], patches: list[Patch], parents: dict[str, str]) -> None:
         self._git = git
+        self._parents = parents  # by commit id
         self._commits = commits
         self._replays: dict[tuple[str, str, str], MergedTree] = {}
         self.current_edits: Counter[LineEdit] = Counter()  # since the series' base
@@ -159,13 +184,15 @@ class TargetVersions:
         """Return whether there are edits, and the target has made each of them at some time."""
         return bool(edits) and all(edit in self._indexes_by_edit for edit in edits)
 
-    async def contains(self, old: str, new: str, edits: set[LineEdit]) -> bool:
-        """Return whether the difference between two commits changes nothing on some version of the target."""
+    async def find_copy(self, old: str, new: str, edits: set[LineEdit]) -> TargetCopy | None:
+        """Return how the target has the difference between two commits, if that changes nothing on some version."""
         for version in self._likely_versions(edits):
             result = await self._replay(old, version.id, new)
             if result.tree == version.tree and not result.conflicts:
-                return True
-        return False
+                parent = self._parents[version.id]
+                is_exact = parent and (await self._replay(old, parent, new)).tree == version.tree
+                return TargetCopy.EXACT if is_exact else TargetCopy.MIXED
+        return None
 
     async def conflicts_with(self, commit: LoggedCommit) -> bool:
         """Return whether git alone cannot replay a commit on the target."""
@@ -192,8 +219,8 @@ class TargetVersions:
 
 async def _find_merged_prefix(
     git: Git, commits: list[LoggedCommit], patches: list[Patch], target: TargetVersions
-) -> list[LoggedCommit]:
-    """Return the longest prefix of the series that the target contains as a whole."""
+) -> tuple[list[LoggedCommit], TargetCopy | None]:
+    """Return the longest prefix of the series that the target contains as a whole, and how it does."""
     lengths = []
     total: Counter[LineEdit] = Counter()
     undone: set[LineEdit] = set()
@@ -210,9 +237,9 @@ async def _find_merged_prefix(
 
     for length in reversed(lengths[-PREFIXES_MAX:]):
         tip = await _close_gaps(git, commits[:length])
-        if tip and await target.contains(commits[0].parent, tip, _net_edits(*patches[:length])):
-            return commits[:length]
-    return []
+        if tip and (copy := await target.find_copy(commits[0].parent, tip, _net_edits(*patches[:length]))):
+            return commits[:length], copy
+    return [], None
 
 
 async def _close_gaps(git: Git, commits: list[LoggedCommit]) -> str:

@@ -86,6 +86,10 @@ class RebuildPlanner:
             if needed := sorted(absent_tasks.intersection(change.record.depends_on)):
                 eviction = _evict(change, f"depends on {list_names(needed)}")
                 return eviction._replace(needs_answer=not dropped_tasks.isdisjoint(needed))
+            for task_id in change.record.required_ids:
+                if task_id in view.missing:
+                    eviction = _evict(change, f"depends on {task_id}, which {view.missing[task_id]}")
+                    return eviction._replace(needs_answer=True)
             if findings := await self._screening.screen(view, commit):
                 return _evict(change, f"is stopped, because {findings[0]}")
             merged = await self._replayer.apply(commit, tree)
@@ -204,5 +208,7 @@ async def require_passing_target(
 
 
 def _evict(change: SeriesChange, reason: str, conflicts: Sequence[str] = ()) -> ChangeRemoval:
+    if change.record.is_unpushed and change.record.is_accepted:  # the user may have pushed it with edits
+        return ChangeRemoval(change, ChangeState.PROBABLY_MERGED, f"was merged into a local branch, and now {reason}")
     state = ChangeState.EVICTED if change.record.task_id else ChangeState.SET_ASIDE
     return ChangeRemoval(change, state, reason, conflicts)

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
     from claudebench.base.machine.project import Project
     from claudebench.client.records.change import CheckResult
+    from claudebench.work.merge_queue.history import SeriesCommit
 
 POLL_S = 0.02
 STALE_LOCK_S = 10  # the age at which a ref's lock file counts as left by a killed git
@@ -37,6 +38,9 @@ LOCAL_LANDED_REF = f"refs/heads/{LANDED}"
 SEEN_REF = "refs/claudebench/seen"  # the remote's landing branch, as this clone last saw it
 FORMER_TARGETS_REF = "refs/claudebench/former-targets"  # its ancestors have come from targets before `--target`
 MEANT_FOR = "-for/"  # after `--target main`, the remote has the branch `claudebench/landed-for/main`
+MERGED_REFS = "refs/claudebench/merged/"  # followed by a change's id and a revision, such as `9f2c41d07be3.2`
+MERGED_REFS_MAX = 1000
+MERGED_REF = re.compile(rf"^{MERGED_REFS}([0-9a-f]{{12}})\.(\d{{1,10}}) (\w+)$", re.MULTILINE)
 PROBE = "claudebench/probe"  # a temporary branch
 PUSH = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 BRANCH_RULE = re.compile(
@@ -273,6 +277,32 @@ class LandingRefs:
                 return False
             await self._git.set_ref(f"refs/heads/{branch}", commit)
         return True
+
+    async def keep_merged(self, commits: Sequence[SeriesCommit]) -> None:
+        """Put merged commits under refs, so that a reset of the target loses nothing. The oldest refs are deleted."""
+        new_refs = {f"{MERGED_REFS}{commit.change_id}.{commit.revision}": commit.id for commit in commits}
+        if not new_refs:
+            return
+        listing = await self._git.run("for-each-ref", "--sort=-committerdate", "--format=%(refname)", MERGED_REFS)
+        old_refs = [ref for ref in listing.split() if ref not in new_refs]
+        expired_refs = old_refs[max(MERGED_REFS_MAX - len(new_refs), 0) :]
+        requests = [f"update {ref} {commit}\n" for ref, commit in new_refs.items()]
+        requests += [f"delete {ref}\n" for ref in expired_refs]
+        async with self._writing(*new_refs, *expired_refs):
+            await self._git.run("update-ref", "--stdin", stdin=os.fsencode("".join(requests)))
+
+    async def read_merged(self) -> dict[str, dict[int, str]]:
+        """Return the commits of `keep_merged` by change id, and by revision in ascending order."""
+        listing = await self._git.run("for-each-ref", "--format=%(refname) %(objectname)", MERGED_REFS)
+        merged: dict[str, dict[int, str]] = {}
+        for change_id, revision, commit in sorted(MERGED_REF.findall(listing), key=lambda found: int(found[1])):
+            merged.setdefault(change_id, {})[int(revision)] = commit
+        return merged
+
+    async def forget_merged(self, change_id: str) -> None:
+        """Delete the refs of a merged change that has been restored."""
+        for revision in (await self.read_merged()).get(change_id, {}):
+            await self._git.delete_ref(f"{MERGED_REFS}{change_id}.{revision}")
 
     async def back_up(self, commit: str, cause: str) -> None:
         """Save a tip of the landing branch whose commits would otherwise be lost, and report that to the user."""

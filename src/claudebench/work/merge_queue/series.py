@@ -24,7 +24,7 @@ from claudebench.work.merge_queue.screening.series import SeriesScreening
 from claudebench.work.model import ReviewRemarks
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
+    from collections.abc import AsyncIterator, Collection, Sequence
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
@@ -151,14 +151,27 @@ class Series(ABC):
         await self.publish(view, checked)
         return checked
 
+    async def find_missing(self, task_ids: Collection[str]) -> dict[str, str]:  # noqa: ARG002
+        """Return those of some tasks whose changes the series lacks. For pull requests, the server ensures none."""
+        return {}
+
     async def read_removed(self, change: ChangeRecord) -> list[SeriesCommit]:
         """Return the commits of a change that has left the landing branch."""
-        await self.refs.fetch_saved(change.saved_branch)
+        if change.saved_branch:
+            await self.refs.fetch_saved(change.saved_branch)
+        if change.is_being_restored:
+            # `commits` lacks the revisions that were merged before the last one. The target may have lost them too.
+            git = self._repository.git
+            kept = (await self.refs.read_merged()).get(change.id, {}).values()
+            if lost := [commit for commit in kept if await git.is_ahead(commit, self.refs.target_ref)]:
+                return await read_commits(git, lost)
         return await read_commits(self._repository.git, change.commits)
 
     async def delete_restored(self, change: ChangeRecord, worktree: Worktree) -> None:
         """Delete the branch that kept a removed change, if the worktree that has just landed had its commits."""
-        if worktree.has_restored(change.commits):
+        if change.is_being_restored:
+            await self.refs.forget_merged(change.id)
+        if change.saved_branch and worktree.has_restored(change.commits):
             await self.refs.delete_saved(change.saved_branch, change.commits[-1])
 
     async def commit_style(self) -> CommitStyle:

@@ -11,9 +11,12 @@ import os
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from msgspec import structs
+
 from claudebench.client.generated.types import ChangeRevision
 from claudebench.client.records.change import ChangeState
 from claudebench.errors import ClaudeBenchError, Conflict, join_names
+from claudebench.work.builds_on import BuildGraph
 from claudebench.work.git.command import Git, GitError
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -30,8 +33,6 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
-
-SEARCH_PLANS_MAX = 40  # in the search for the changes that a refused merge needs
 
 
 class MergeProposal(NamedTuple):
@@ -102,13 +103,17 @@ class TargetMerger:
             raise Conflict(f"{project.target} and {remote_target} have diverged. Pull, then merge again.")
         return await self._series.read(strict=False, target=local)
 
+    def is_merged_elsewhere(self, change: SeriesChange) -> bool:
+        """Return whether another clone has merged a change, and has not pushed it. Only naming it merges it again."""
+        return change.record.is_unpushed and change.record.merge_clone != self._series.refs.local_series
+
     async def propose(self, view: SeriesView, change_ids: Collection[str] = ()) -> MergeProposal:
         """Plan a merge of some changes of a `view_from_local_target`, or without ids of all that are not rejected.
 
         Raises:
             Conflict: a named change is rejected, or cannot do without another change.
         """
-        wanted = change_ids or view.changes.keys()
+        wanted = change_ids or [change.id for change in view.changes.values() if not self.is_merged_elsewhere(change)]
         plan = await self._series.planner.plan(view, _exclude_others(view, wanted))
         left_out = [removal for removal in plan.removals if removal.change.id in wanted]
         if change_ids and left_out:
@@ -160,6 +165,7 @@ class TargetMerger:
         failing = [removal for removal in checked.removals if removal.change.id in proposal.digests]
         result = MergeResult(list(changes.values()), checked.check, [*proposal.left_out, *failing], evictions=[])
         try:
+            await self._series.refs.keep_merged(checked.commits)
             if self._repository.project.remote:
                 await self._series.records.finish_merge(claims)
             rest = await self._series.rebuild_in_turn(await self._series.record_findings())
@@ -200,43 +206,15 @@ class TargetMerger:
         message = f"Nothing was merged, because {change.name} {removal.reason}."
         if not change.record.accepts(change.revision):
             return message
-        needed = await self._find_needed(view, wanted)
+        overlaps = await self._series.read_overlaps(view, view.commits)
+        records = [structs.replace(other.record, overlaps=overlaps[other.id]) for other in view.changes.values()]
+        needed = BuildGraph(records).list_bases(view.changes[change_id].name for change_id in wanted)
         if not needed:
             return message
-        advice = f"Merge it together with {join_names([other.name for other in needed])}"
-        if rejected := [other.name for other in needed if not other.record.accepts(other.revision)]:
+        advice = f"Merge it together with {join_names(needed)}"
+        if rejected := [record.name for record in records if record.name in needed and record.awaits_revision]:
             advice += f", but first wait for the revision of {list_names(rejected)}, which you rejected"
         return f"{message} {advice}."
-
-    async def _find_needed(self, view: SeriesView, wanted: Collection[str]) -> list[SeriesChange]:
-        """Return the other changes without which the wanted ones do not apply, or none if no others help.
-
-        It leaves out ever smaller groups of changes. After `SEARCH_PLANS_MAX` plans, the result may have needless ones.
-        """
-
-        async def find_kept(omitted: list[SeriesChange]) -> set[str]:
-            removals = [ChangeRemoval(change, ChangeState.EVICTED, "was not chosen") for change in omitted]
-            plan = await self._series.planner.plan(view, removals)
-            return {step.source.change_id for step in plan.steps}
-
-        kept = await find_kept([])
-        if not kept.issuperset(wanted):
-            return []
-        others = [change for change in view.changes.values() if change.id not in wanted]
-        needless: list[SeriesChange] = []
-        groups = [others]
-        for _ in range(SEARCH_PLANS_MAX):
-            if not groups:
-                break
-            group = groups.pop()
-            remaining = await find_kept([*needless, *group])
-            if remaining.issuperset(wanted):
-                needless += group
-                kept = remaining
-            elif len(group) > 1:
-                middle = len(group) // 2
-                groups += [group[:middle], group[middle:]]
-        return [change for change in others if change.id in kept]
 
 
 def _exclude_others(view: SeriesView, wanted: Collection[str]) -> list[ChangeRemoval]:

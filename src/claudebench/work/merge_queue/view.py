@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
-from graphlib import TopologicalSorter
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.client.records.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
 from claudebench.work.git.commit_log import read_log, read_paths
-from claudebench.work.merge_queue.history import read_commits, read_merged_revisions, read_series
-from claudebench.work.merge_queue.merged import find_merged
+from claudebench.work.merge_queue.history import identify_commit, read_commits, read_merged_revisions, read_series
+from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
+from claudebench.work.merge_queue.recorded_merges import MergeLoss, RecordedMerge, find_losses
 from claudebench.work.model import LANDED, REASON_BYTES_MAX, fit
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
     from claudebench.client.records.change import SeriesRecord
     from claudebench.work.git.command import Git
@@ -51,7 +51,7 @@ class SeriesChange(NamedTuple):
     @property
     def name(self) -> str:
         """What the user calls the change: its task's id, or its own id if it has no task on this server."""
-        return self.record.task_id or self.id
+        return self.record.name
 
     @property
     def saved_branch(self) -> str:
@@ -112,7 +112,9 @@ class SeriesView:
         removals: the changes that must leave it, whether or not they would apply.
         findings: landings and merges that git shows, and the server has not recorded.
         elsewhere: changes that should be in the series, but whose commits this clone has never had.
-        unproven: newly merged changes whose trailers the target has, although their lines were not found there.
+        merged_commits: the commits of the merges among `findings`, unless this clone keeps them already.
+        missing: the tasks that a change builds on, and whose own changes the series lacks. Each has a reason, which
+            continues a sentence that starts with the task's id.
         is_linear: False if the branch has merge commits, which a rebuild omits.
     """
 
@@ -124,7 +126,8 @@ class SeriesView:
     removals: list[ChangeRemoval] = field(default_factory=list)
     findings: list[ChangeOutcome] = field(default_factory=list)
     elsewhere: list[ChangeRecord] = field(default_factory=list)
-    unproven: list[SeriesChange] = field(default_factory=list)
+    merged_commits: list[SeriesCommit] = field(default_factory=list)
+    missing: dict[str, str] = field(default_factory=dict)
     is_linear: bool = True
 
     @property
@@ -145,6 +148,11 @@ class SeriesView:
         """The series' tip as it is, even if it needs a rebuild."""
         return WorkBase(self.tips.landed or self.tips.target)
 
+    def find_merged_revision(self, record: ChangeRecord) -> int:
+        """Return the latest revision of a change that is recorded or has been found as merged, or 0."""
+        merges = [finding for finding in self.findings if finding.state is ChangeState.MERGED]
+        return max([record.merged_revision, *(merge.revision for merge in merges if merge.id == record.id)])
+
     def find_rewritable(self, change_id: str) -> SeriesCommit | None:
         """Return a change's first commit in the series, if a revision may replace it."""
         change = self.changes.get(change_id)
@@ -160,13 +168,19 @@ class SeriesView:
 
 
 class BranchFacts(NamedTuple):
-    """What git alone shows at two tips. `target_revisions` has the revisions in the target's trailers, by change id."""
+    """What git alone shows at two tips.
+
+    Args:
+        target_revisions: the revisions in the target's trailers, by change id.
+        kept: the merged commits that this clone keeps under refs, by change id and revision.
+    """
 
     tips: Tips
     commits: list[SeriesCommit]
     is_linear: bool
     merged: MergedCommits
     target_revisions: dict[str, int]
+    kept: dict[str, dict[int, str]]
 
 
 class SeriesReader:
@@ -178,20 +192,30 @@ class SeriesReader:
         self._records = records
         self._facts: BranchFacts | None = None
 
-    async def read(self, *, strict: bool = True, target: str = "") -> SeriesView:
-        """Return the view. Without `strict`, the remote may be unreachable. `target` replaces the target's tip."""
+    async def read(self, *, strict: bool = True, target: str = "", needed: Collection[str] = ()) -> SeriesView:
+        """Return the view.
+
+        Args:
+            strict: False if the remote may be unreachable.
+            target: the local target's tip, which then replaces the remote's.
+            needed: further tasks whose changes are reported in `missing`.
+        """
         # A landing is recorded after the branch has moved, so in this order git has every recorded landing.
         series, records = await self._records.list_open(self._records.series)
         if series.name != self._refs.local_series:  # work may have landed here before the remote was chosen
             _, local_records = await self._records.list_open(self._refs.local_series)
             records |= local_records
         expected = [record for record in records.values() if record.is_in_series]
+        task_ids = {*needed, *(task_id for record in expected for task_id in record.required_ids)}
         tips = await self._refs.read(strict=strict)
         facts = await self._read_facts(tips._replace(target=target or tips.target), series.bases)
-        mentioned = {commit.change_id for commit in facts.commits}
+        mentioned = {commit.change_id for commit in facts.commits} | task_ids
         mentioned.update(islice(facts.target_revisions, RECENT_MERGES))
-        records |= await self._records.find(sorted(mentioned - records.keys()))
-        facts = facts._replace(target_revisions=_without_forged(facts.target_revisions, records))
+        known = {*records, *(record.task_id for record in records.values())}
+        records |= await self._records.find(sorted(mentioned - known))
+        facts = facts._replace(
+            target_revisions=_without_forged(facts.target_revisions, records), kept=await self._refs.read_merged()
+        )
 
         view = SeriesView(tips=facts.tips, series=series, records=records, is_linear=facts.is_linear)
         on_branch = view.group(facts.commits)
@@ -200,22 +224,25 @@ class SeriesReader:
             # This copy of the deleted branch is not what was merged. Recorded changes are judged by their own commits.
             on_branch = {change.id: change for change in on_branch.values() if not change.record.landed_revision}
         _report_trailers(view, facts.target_revisions)
+        await self._report_own_merges(view, facts)
+        await self._report_amended_pushes(view, on_branch.values())
         for change in on_branch.values():
             if remaining := await self._find_remaining(view, change, facts):
                 view.changes[change.id] = remaining
         staying = {commit.id for change in view.changes.values() for commit in change.commits}
         view.commits = [commit for commit in facts.commits if commit.id in staying]
         for change in view.changes.values():
-            if not change.record.merged_revision < change.revision <= change.record.landed_revision:
+            if change.revision > change.record.landed_revision:
                 view.findings.append(change.outcome(ChangeState.LANDED))
 
-        missing = []
+        absent = []
         for record in expected:
             branch_revision = on_branch[record.id].revision if record.id in on_branch else 0
-            if record.landed_revision > max(branch_revision, facts.target_revisions.get(record.id, 0)):
-                missing.append(record)
-        if missing:
-            await self._explain_missing(view, missing, facts)
+            if record.landed_revision > branch_revision:
+                absent.append(record)
+        if absent:
+            await self._explain_absent(view, absent, facts)
+        await self._find_missing(view, [record for record in records.values() if record.task_id in task_ids], facts)
         return view
 
     async def _read_facts(self, tips: Tips, bases: list[str]) -> BranchFacts:
@@ -229,31 +256,73 @@ class SeriesReader:
         else:
             content, revisions = await asyncio.gather(reading, read_merged_revisions(self._git, tips.target))
         merged = await find_merged(self._git, content.commits, tips.target)
-        self._facts = BranchFacts(tips, content.commits, content.is_linear, merged, revisions)
+        self._facts = BranchFacts(tips, content.commits, content.is_linear, merged, revisions, kept={})
         return self._facts
+
+    async def _report_own_merges(self, view: SeriesView, facts: BranchFacts) -> None:
+        """Add a finding for each merge of this clone that the server lacks, even if its commit was rewritten since."""
+        findings = []
+        for record in view.records.values():
+            for revision, commit in facts.kept.get(record.id, {}).items():
+                if view.find_merged_revision(record) < revision <= record.revision:
+                    state = ChangeState.MERGED
+                    findings.append(ChangeOutcome(id=record.id, state=state, revision=revision, merged_into=commit))
+        if not findings:
+            return
+        local_target = await self._refs.read_local_target()
+        if not local_target or not await self._git.is_ahead(local_target, view.tips.target):  # nothing is left to push
+            view.findings += findings
+
+    async def _report_amended_pushes(self, view: SeriesView, changes: Iterable[SeriesChange]) -> None:
+        """Add a finding for each local merge that was pushed without its trailer. An amend keeps author and date."""
+        unpushed = [change for change in changes if change.record.is_unpushed]
+        if not unpushed:
+            return
+        revisions = [view.tips.target, f"^{unpushed[0].commits[0].parent}"]
+        pushed = await read_log(self._git, revisions, f"--max-count={TARGET_COMMITS_MAX}")
+        authors = [commit.author for commit in pushed if not identify_commit(commit).task_id]
+        for change in unpushed:
+            if change.commits[-1].author in authors:
+                finding = change.outcome(ChangeState.MERGED)
+                finding.merged_into = view.tips.target
+                view.findings.append(finding)
 
     async def _find_remaining(self, view: SeriesView, change: SeriesChange, facts: BranchFacts) -> SeriesChange | None:
         """Return the part of a change that stays in the series. Add the rest to the view's findings and removals."""
         record = change.record
+        target_name = self._refs.target_name
         if await self._has_merged_replaced_revision(change, facts):
-            reason = f"was corrected, but {self._refs.target_name} has received it without the correction"
+            reason = f"was corrected, but {target_name} has received it without the correction"
             view.removals.append(ChangeRemoval(change, ChangeState.SET_ASIDE, reason))
             return None
-        merged_revision = await self._find_merged_revision(change, facts)
-        merged = [commit for commit in change.commits if commit.revision <= merged_revision]
-        unmerged = [commit for commit in change.commits if commit.revision > merged_revision]
-        if merged and merged_revision > record.merged_revision:
+        known_revision = max(view.find_merged_revision(record), facts.target_revisions.get(change.id, 0))
+        is_corrected = not known_revision and 0 < record.rejected_revision < change.revision
+        if is_corrected and change.commits[-1].id in facts.merged.mixed:
+            # The other edits may be the very lines that the correction deletes. A folded commit has no trace of them.
+            reason = f"is probably merged, but {target_name} may lack its correction"
+            view.removals.append(ChangeRemoval(change, ChangeState.PROBABLY_MERGED, reason))
+            return None
+
+        def is_merged(commit: SeriesCommit) -> bool:
+            return commit.revision <= known_revision or commit.id in facts.merged.certain
+
+        merged = list(takewhile(is_merged, change.commits))
+        unmerged = change.commits[len(merged) :]
+        if merged and merged[-1].revision > record.merged_revision:
+            kept = facts.kept.get(record.id, {})
+            view.merged_commits += [commit for commit in merged if commit.revision not in kept]
             finding = SeriesChange(record, merged).outcome(ChangeState.MERGED)
             finding.merged_into = view.tips.target
             view.findings.append(finding)
-            if not facts.merged.has_copies(merged):
-                view.unproven.append(SeriesChange(record, merged))
         if not unmerged:
             return None
 
-        # If the target has an earlier revision, the small difference is the correction, which must not be lost.
-        if not merged_revision and facts.merged.has_copies(unmerged):
-            reason = f"is probably merged: {self._refs.target_name} has nearly all its lines, or its new files"
+        # A small difference may be a correction, which must not be lost. A rejected change has its agent already.
+        may_ask = not known_revision and not merged and not record.awaits_revision
+        if may_ask and facts.merged.has_copies(unmerged):
+            reason = f"is probably merged: {target_name} has nearly all its words, or its new files"
+            if is_corrected:
+                reason = f"is probably merged, but {target_name} may lack its correction"
             view.removals.append(ChangeRemoval(change, ChangeState.PROBABLY_MERGED, reason))
             return None
         removed = [commit for commit in unmerged if commit.revision <= record.removed_revision]
@@ -290,41 +359,46 @@ class SeriesReader:
         added = await self._git.changed_paths(base, facts.tips.target, status="A")
         return not unknown_paths.isdisjoint(added)
 
-    async def _find_merged_revision(self, change: SeriesChange, facts: BranchFacts) -> int:
-        """Return the latest revision of a change that the target has, or 0."""
-        record = change.record
-        revision = facts.target_revisions.get(change.id, 0)
-        # The record is outdated if the user has reset the target since.
-        if record.merged_revision > revision and await self._has_commit(facts.tips.target, record.merged_into):
-            revision = record.merged_revision
-
-        def is_merged(commit: SeriesCommit) -> bool:
-            if commit.revision <= revision or commit.id in facts.merged.certain:
-                return True
-            # A rejected change cannot be set aside for the user, because its agent is already correcting it.
-            return record.awaits_revision and commit.id in facts.merged.probable
-
-        return max([revision, *(commit.revision for commit in takewhile(is_merged, change.commits))])
-
-    async def _has_commit(self, tip: str, commit: str) -> bool:
-        resolved = await self._git.resolve(f"{commit}^{{commit}}")
-        return bool(resolved) and not await self._git.is_ahead(resolved, tip)
-
-    async def _explain_missing(self, view: SeriesView, missing: list[ChangeRecord], facts: BranchFacts) -> None:
+    async def _explain_absent(self, view: SeriesView, absent: list[ChangeRecord], facts: BranchFacts) -> None:
         """Add the changes that the branch has lost to the view. They are merged, or else they are set aside."""
-        found = await read_commits(self._git, [commit for record in missing for commit in record.commits])
-        by_id = {commit.id: commit for commit in found}
-        order = TopologicalSorter({commit.id: [commit.parent] for commit in found}).static_order()
-        commits = [by_id[commit_id] for commit_id in order if commit_id in by_id]
+        ids = [commit for record in absent for commit in record.commits]
+        commits = await read_commits(self._git, ids, in_order=True)
+        by_id = {commit.id: commit for commit in commits}
         facts = facts._replace(merged=await find_merged(self._git, commits, view.tips.target))
-        for record in missing:
+        for record in absent:
             if not record.commits or not by_id.keys() >= set(record.commits):
-                view.elsewhere.append(record)
+                if view.find_merged_revision(record) < record.landed_revision:
+                    view.elsewhere.append(record)
                 continue
             change = SeriesChange(record, [by_id[commit_id] for commit_id in record.commits])
             if remaining := await self._find_remaining(view, change, facts):
                 state = ChangeState.EVICTED if record.awaits_revision else ChangeState.SET_ASIDE
                 view.removals.append(ChangeRemoval(remaining, state, f"was removed from {LANDED} by hand"))
+
+    async def _find_missing(self, view: SeriesView, needed: list[ChangeRecord], facts: BranchFacts) -> None:
+        """Add to the view those of the needed changes that have landed once, but that the series does not have."""
+        seen_ids = {*view.changes, *(finding.id for finding in view.findings)}
+        seen_ids.update(removal.change.id for removal in view.removals)
+        merges = []
+        for record in needed:
+            has_no_work = record.landed_revision <= record.dropped_revision
+            if record.id in seen_ids or has_no_work or record.state is ChangeState.PROBABLY_MERGED:
+                continue
+            if record.is_being_restored:
+                view.missing[record.name] = "is being restored"
+            elif record.is_in_series:
+                view.missing[record.name] = "has landed in another clone"
+            elif not record.merged_revision:
+                view.missing[record.name] = f"has left {LANDED}"
+            elif facts.target_revisions.get(record.id, 0) < record.merged_revision:
+                commits = list(facts.kept.get(record.id, {}).values()) or record.commits
+                merges.append(RecordedMerge(record.id, record.merged_into, commits))
+        for change_id, loss in (await find_losses(self._git, merges, view.tips.target)).items():
+            record = view.records[change_id]
+            # In a series of its own, a clone has seen each merge. Then the commit is unknown because it was rewritten.
+            is_unseen = loss is MergeLoss.UNSEEN and record.series != view.series.name
+            if is_unseen or loss is MergeLoss.UNDONE:
+                view.missing[record.name] = f"was merged, but is not on {self._refs.target_name}"
 
 
 def _without_forged(target_revisions: dict[str, int], records: dict[str, ChangeRecord]) -> dict[str, int]:

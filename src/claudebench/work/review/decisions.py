@@ -22,6 +22,7 @@ from claudebench.client.records.pull_request import PullRequestRecord, is_pull_s
 from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams, Stale
+from claudebench.work.builds_on import BuildGraph
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.links import PULL_REQUESTS_COMMAND
 from claudebench.work.git.command import GitError
@@ -31,7 +32,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import WORK_COMMAND, ReviewRemarks, is_taken_over
 from claudebench.work.review.executor import reword_or_explain
 from claudebench.work.review.items import read_item
-from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
+from claudebench.work.review.repository import digest_from_git, find_change, list_open_records, list_tasks
 from claudebench.work.review.status import UNFINISHED
 
 if TYPE_CHECKING:
@@ -43,10 +44,17 @@ if TYPE_CHECKING:
 
 
 class DependentTask(msgspec.Struct):
-    """An unfinished task that depends on a rejected or dropped one."""
+    """An unfinished task that builds on a rejected or dropped one."""
 
     id: str
     text: str
+
+
+class AffectedWork(NamedTuple):
+    """The names of the landed changes that build on a change, and the unfinished tasks that do."""
+
+    changes: list[str]
+    tasks: list[DependentTask]
 
 
 class AffectedChange(msgspec.Struct, rename="camel"):
@@ -66,6 +74,7 @@ class ReviewRejection(msgspec.Struct, rename="camel", kw_only=True):
         agent: the program whose conversation this clone can resume; '' if a new conversation starts.
         obstacle: why no worker takes the task now, or ''. `next_step` is a command that helps.
         was_merged: whether the target already has the rejected revision.
+        held_back: the landed changes that build on it. They cannot be merged before its next revision.
     """
 
     id: str
@@ -74,6 +83,7 @@ class ReviewRejection(msgspec.Struct, rename="camel", kw_only=True):
     next_step: str = ""
     was_merged: bool
     dependents: list[DependentTask]
+    held_back: list[str]
 
 
 class DropPreview(NamedTuple):
@@ -257,10 +267,12 @@ async def reject(
         series=series.landing.name if series and landed else None,
         landed=landed,
     )
+    affected = find_dependants(client, record.name)
     rejection = ReviewRejection(
         id=record.task_id,
         was_merged=record.merged_revision >= record.landed_revision > 0,
-        dependents=_find_dependents(client, record.task_id),
+        dependents=affected.tasks,
+        held_back=affected.changes,
     )
     if series:
         rejection.was_merged |= series.is_unpushed(record.id)
@@ -292,12 +304,12 @@ async def preview_drop(client: Client, series: ReviewedSeries, name: str) -> Dro
     if is_pull_series(record.series):
         return await _preview_pull_request_drop(client, change, record.series)
     evictions = await series.landing.foresee_drop(series.view, [change.id])
-    return DropPreview(change, list_affected(evictions), _find_dependents(client, change.name), only_closes=False)
+    return DropPreview(change, list_affected(evictions), find_dependants(client, change.name).tasks, only_closes=False)
 
 
 async def _preview_pull_request_drop(client: Client, change: NamedChange, series_name: str) -> DropPreview:
     pull_request = await PullRequestRecords(as_async(client)).find(series_name)
-    dependents = _find_dependents(client, change.name)
+    dependents = find_dependants(client, change.name).tasks
     return DropPreview(change, evictions=[], dependents=dependents, only_closes=False, pull_request=pull_request)
 
 
@@ -354,11 +366,12 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
             raise Conflict(f"Nothing was merged, because {change.name} {_explain_absence(series, change)}.")
         change_ids.append(change.id)
     view = await series.merger.view_from_local_target(series.view)
-    approved = [change.id for change in series.unmerged.values() if change.record.approved_by == user]
+    unmerged = [change for change in series.unmerged.values() if not series.merger.is_merged_elsewhere(change)]
+    approved = [change.id for change in unmerged if change.record.approved_by == user]
     unapproved = []
     if approved and not names:
         change_ids = approved
-        unapproved = [change.name for change in series.unmerged.values() if change.id not in approved]
+        unapproved = [change.name for change in unmerged if change.id not in approved]
     proposal = await series.merger.propose(view, change_ids)
     unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
     unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
@@ -472,7 +485,10 @@ def _explain_absence(series: ReviewedSeries, change: NamedChange) -> str:
     return "has not landed yet"
 
 
-def _find_dependents(client: Client, task_id: str) -> list[DependentTask]:
-    tasks = [task for status in UNFINISHED for task in list_tasks(client, status)]
-    tasks.sort(key=lambda task: task.created_at)
-    return [DependentTask(task.id, task.text) for task in tasks if task_id in task.depends_on]
+def find_dependants(client: Client, name: str) -> AffectedWork:
+    """Return the landed changes and the unfinished tasks that build on a change."""
+    tasks = {task.id: task for status in UNFINISHED for task in list_tasks(client, status)}
+    dependants = BuildGraph(list_open_records(client).values(), tasks.values()).list_dependants(name)
+    return AffectedWork(
+        dependants.changes, [DependentTask(task_id, tasks[task_id].text) for task_id in dependants.tasks]
+    )

@@ -397,7 +397,7 @@ def _describe_place(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     if item.is_mergeable and item.heading is not ChangeStatus.LANDED:
         yield "its change has landed, and can be merged"
     if item.status is ChangeStatus.ELSEWHERE:
-        yield "this clone does not have its commits; merge it where it landed"
+        yield "this clone does not have its commits; merge it where it landed, or a retry does it again here"
     if item.saved_branch:
         yield f"it is saved on {item.saved_branch}"
 

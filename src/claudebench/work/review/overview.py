@@ -16,6 +16,7 @@ from claudebench.client.records.change import ChangeRecord, change_id_of
 from claudebench.client.typed_calls import as_async, prepare
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
+from claudebench.work.builds_on import BuildGraph
 from claudebench.work.forge.links import find_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.history import read_commits
@@ -23,10 +24,11 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import LOCAL_LANDED_REF
 from claudebench.work.merge_queue.target import digest_changes
 from claudebench.work.merge_queue.view import SeriesChange
-from claudebench.work.model import DIFF_BYTES_MAX, ReviewRemarks, read_metadata
+from claudebench.work.model import DIFF_BYTES_MAX, ReviewRemarks, list_names, read_metadata
 from claudebench.work.programs.budgets import TASKS_MAX
 from claudebench.work.review.diff.interdiff import interdiff
 from claudebench.work.review.items import TASK_STATUSES, CloneFacts, ReviewItem, add_forge_records, read_item
+from claudebench.work.review.lost_merges import find_lost
 from claudebench.work.review.repository import (
     NamedChange,
     find_change,
@@ -104,7 +106,20 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
         await _load_commits(series.repository, item, in_git, FULL_DIFF_BYTES_MAX)
     elif series and item.branch:
         await _load_worktree_branch(series.repository, item)
+    if series:
+        await _note_relations(series, item)
     return await _build_overview(client, series, [item])
+
+
+async def _note_relations(series: ReviewedSeries, item: ReviewItem) -> None:
+    """Add notes on the unmerged changes that an item builds on, and on a merge that the target has lost."""
+    graph = BuildGraph(change.record for change in series.unmerged.values())
+    if bases := graph.list_bases([item.id]):
+        item.notes.append(f"it builds on {list_names(bases)}")
+    kept = await series.landing.refs.read_merged()
+    if item.change_id in kept and await find_lost(series, {item.change_id: kept[item.change_id]}):
+        advice = f"; to restore it, type: claudebench task retry {item.id}" if item.task_status else ""
+        item.notes.append(f"your {series.repository.project.target} no longer has what you merged{advice}")
 
 
 def list_items(client: Client, series: ReviewedSeries) -> list[ReviewItem]:
@@ -162,8 +177,10 @@ def _read_local_item(series: ReviewedSeries | None, change: NamedChange) -> Revi
     has_worktree = os.path.isdir(worktree.path) if worktree else False  # noqa: PTH112 - `Path` raises for a long name
     if not series or not change.record:
         return read_item(change.task, change.record, CloneFacts(has_worktree=has_worktree))
+    in_git = series.changes.get(change.id)
+    is_unpushed = series.is_unpushed(change.id) if in_git and not series.merger.is_merged_elsewhere(in_git) else None
     clone = CloneFacts(
-        is_unpushed=series.is_unpushed(change.id) if change.id in series.changes else None,
+        is_unpushed=is_unpushed,
         is_elsewhere=_is_elsewhere(series, change.record),
         has_worktree=has_worktree,
     )

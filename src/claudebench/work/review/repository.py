@@ -37,12 +37,18 @@ PAGES_MAX = 20  # of a list; a page has at most 1 MiB
 
 
 class ReviewedSeries(NamedTuple):
-    """The series at one moment. `unmerged` has its changes, except those that are merged here but not pushed."""
+    """The series at one moment.
+
+    Args:
+        unmerged: its changes, except those that are merged here but not pushed.
+        latest_target: the target's tip. With a remote, that is the local target if it has unpushed commits.
+    """
 
     repository: Repository
     landing: LandingSeries
     view: SeriesView
     unmerged: dict[str, SeriesChange]
+    latest_target: str
 
     @property
     def changes(self) -> dict[str, SeriesChange]:
@@ -77,11 +83,9 @@ class ReviewedSeries(NamedTuple):
             if record.accepts(outcome.revision):
                 record.state = outcome.state
                 record.reason = outcome.reason
-            if outcome.state is ChangeState.LANDED:
-                record.merged_revision = min(record.merged_revision, outcome.revision - 1)
-            elif outcome.state is ChangeState.MERGED:
+            if outcome.state is ChangeState.MERGED:
                 record.merged_revision = outcome.revision
-            else:
+            elif outcome.state is not ChangeState.LANDED:
                 record.removed_revision = outcome.revision
             records[record.id] = record
         return records
@@ -126,7 +130,7 @@ async def read_reviewed_series(repository: Repository, landing: LandingSeries) -
     except Conflict:  # the targets have diverged, which only prevents a merge
         local_view = await landing.read(strict=False, target=await landing.refs.read_local_target())
     unmerged = {change.id: change for change in local_view.changes.values() if change.id in view.changes}
-    return ReviewedSeries(repository, landing, view, unmerged)
+    return ReviewedSeries(repository, landing, view, unmerged, local_view.tips.target)
 
 
 async def digest_from_git(repository: Repository, change: SeriesChange) -> str:

@@ -156,7 +156,7 @@ STATUS_TABLE = {
     ),
     ChangeStatus.BLOCKED: StatusTraits("blocked"),
     ChangeStatus.NOT_LANDED: StatusTraits("not on the branch", (NextCommand.RETRY,)),
-    ChangeStatus.ELSEWHERE: StatusTraits("in another clone", _REVIEW),
+    ChangeStatus.ELSEWHERE: StatusTraits("in another clone", (*_REVIEW, NextCommand.RETRY)),
     ChangeStatus.UNPUSHED: StatusTraits("merged, not pushed", is_done=True),
     ChangeStatus.MERGED: StatusTraits("merged", is_done=True, is_listed=False),
     ChangeStatus.DROPPED: StatusTraits("dropped", is_done=True, is_listed=False),

@@ -59,7 +59,6 @@ if TYPE_CHECKING:
     from claudebench.work.runner.attempt import CodingAttempt
     from claudebench.work.worktrees.worktrees import Worktree
 
-PREREQUISITES_MAX = 100
 CODE_BYTES = 4
 NOT_UNCHANGED = "The agent reports that the task needs no change, but its worktree has changes. Its reason:"
 STEP_BYTES_MAX = 150  # so that all steps fit into one comment
@@ -149,27 +148,6 @@ async def _read_own_message(attempt: CodingAttempt, worktree: Worktree, start: s
     if len(commits) != 1 or commits[0].is_merge or commits[0].author.items() & OWN_IDENTITY.items():
         return ""
     return fit(without_task_trailer(commits[0].message), SUMMARY_BYTES_MAX)
-
-
-async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
-    """Return the tasks whose changes this task builds on.
-
-    These are its dependencies. One that was split also stands for its parts, and one without a commit for its own
-    dependencies.
-    """
-    task_ids = list(attempt.job.task.depends_on)
-    for task_id in task_ids:  # the list grows during the loop
-        if len(task_ids) >= PREREQUISITES_MAX:
-            break
-        with suppress(TaskInterrupted):  # it was deleted after it had been completed
-            task = await attempt.programs.server.task.get(task_id)
-            has_commit = read_result(task).commit is not None
-            indirect = [] if has_commit else task.depends_on
-            if task.is_split:
-                parts = await attempt.programs.server.task.list(parent_id=task_id, limit=PREREQUISITES_MAX)
-                indirect += [part.id for part in parts.tasks]
-            task_ids += [other for other in indirect if other not in task_ids]
-    return task_ids[:PREREQUISITES_MAX]
 
 
 async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> tuple[Program, Ending]:

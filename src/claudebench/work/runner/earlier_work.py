@@ -58,7 +58,8 @@ def _is_superseded(state: RoundState, change: ChangeRecord) -> bool:
 async def read_evicted(series: Series, worktree: Worktree, change: ChangeRecord) -> list[SeriesCommit]:
     """Return the change's commits if they have left the series, and belong into the worktree."""
     was_dropped = change.dropped_revision >= change.landed_revision
-    if not change.saved_branch or was_dropped or worktree.has_restored(change.commits):
+    has_left = change.saved_branch or change.is_being_restored
+    if not has_left or was_dropped or worktree.has_restored(change.commits):
         return []
     commits = await series.read_removed(change)
     return [] if worktree.has_restored([commit.id for commit in commits]) else commits

@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
-from claudebench.client.records.change import ChangeState
+from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.client.records.issue import ISSUE_LABEL
 from claudebench.client.records.pull_request import is_pull_series
 from claudebench.client.worker.job import AskUser, FailTask
@@ -46,7 +46,7 @@ from claudebench.work.model import (
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
 from claudebench.work.progress import LABELS, ProgressKind
-from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
+from claudebench.work.runner.agent_runs import run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
 from claudebench.work.runner.feedback import (
     describe_conflict,
@@ -69,7 +69,6 @@ from claudebench.work.runner.user_work import describe_return
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused
 
 if TYPE_CHECKING:
-    from claudebench.client.records.change import ChangeAuthor
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.view import WorkBase
     from claudebench.work.model import Feedback, Snapshot
@@ -170,7 +169,7 @@ class TaskRounds:
             state.message = without_task_trailer(self._evicted[-1].message)
             if change.details:
                 state.restore_remarks(ReviewRemarks.of(change.details))
-                self._evicted_author = change.details.author
+            self._evicted_author = change.details.author if change.details else ChangeAuthor()
             state.finish_work(state.request or self._attempt.request, change.rejections)
             self._enter(RoundPhase.SUBMIT)
         if is_allowed(state, change):
@@ -365,7 +364,8 @@ class TaskRounds:
         message = write_message(without_local_paths(draft) if is_for_forge else draft, self._job.id, change.id, number)
         if is_for_forge:  # only now, because tidying a message can join a keyword and a number
             message = keep_issues_open(message, *list_closable(task, issue))
-        follow_up_message = mark_follow_up(message) if change.landed_revision else ""
+        is_follow_up = change.landed_revision and not change.is_being_restored
+        follow_up_message = mark_follow_up(message) if is_follow_up else ""
         return Revision(number, snapshot, message, follow_up_message)
 
     async def _submit(self, revision: Revision) -> LandingVerdict:
@@ -394,9 +394,7 @@ class TaskRounds:
             is_reworded=self._state.is_reworded,
             on_stage=self._show_queue_stage,
         )
-        await attempt.update_change(
-            ChangeState.QUEUED, revision=revision.number, depends_on=await list_prerequisites(attempt)
-        )
+        await attempt.update_change(ChangeState.QUEUED, revision=revision.number)
         attempt.show_stage(TaskStage.QUEUED)
         try:
             with attempt.slots.lend():
@@ -431,6 +429,8 @@ class TaskRounds:
                 explanation = fit(
                     self._state.reply or self._state.remarks.note or self._state.message, QUESTION_BYTES_MAX
                 )
+                if self._attempt.change.is_being_restored and self._evicted_author:
+                    explanation = f"There is nothing to restore: {self._repository.target_name} has this change."
                 self._state.reply = ""
                 self._enter(RoundPhase.WRITE)
                 raise AskUser(explanation or "The agent changed nothing, and gave no reason.", "no change")

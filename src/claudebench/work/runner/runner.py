@@ -9,7 +9,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, NoReturn
 
 from claudebench.base.retry import doubled_s
-from claudebench.client.records.change import ChangeRecord, ChangeState, CodeChange
+from claudebench.client.records.change import ChangeRecord, CodeChange
 from claudebench.client.records.pull_request import branch_of, is_pull_series
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.client.worker.job import AskUser, Paused, SplitTask
@@ -31,6 +31,7 @@ from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted,
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.runner.attempt import CodingAttempt, read_change
 from claudebench.work.runner.earlier_work import inherit_earlier_work
+from claudebench.work.runner.prerequisites import require_prerequisites
 from claudebench.work.runner.queues import LandingRoute, PullRequestMode, SeriesQueues
 from claudebench.work.runner.rounds import TaskRounds
 from claudebench.work.runner.user_work import returning_to_user
@@ -229,6 +230,8 @@ class MergeQueueRunner:
             emit=self._emit,
         )
         change = attempt.change
+        if change.is_done and series is self.queues.landing:
+            await self._require_own_landing(change)
         if _needs_work(job, change):
             await self._work(attempt, base)
         elif change.is_done and await asyncio.to_thread(_has_local_worktree, job):
@@ -242,10 +245,17 @@ class MergeQueueRunner:
             attempt.report(kind, _describe_landing(job, attempt.change))
         return attempt
 
+    async def _require_own_landing(self, change: ChangeRecord) -> None:
+        """Have a task done again if its unmerged landing is not in this clone, such as after a fresh clone."""
+        is_unmerged = change.is_in_series and not change.is_unpushed and not is_pull_series(change.series)
+        if is_unmerged and await self.queues.landing.find_missing([change.task_id]):
+            await self.queues.landing.evict_missing(change)
+            raise TaskInterrupted("its landed commit is not in this clone, so the task starts again")
+
     async def _work(self, attempt: CodingAttempt, base: WorkBase) -> None:
         """Open the task's worktree, run rounds until the change has landed, and clean up."""
         job = attempt.job
-        await attempt.update_change(ChangeState.WORKING)
+        await require_prerequisites(attempt)
         earlier = attempt.change
         setup_output = ProgramOutput(job, self._emit, kind="setup")
         worktree = None
@@ -262,7 +272,7 @@ class MergeQueueRunner:
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree, base).run()
                 await attempt.reload_change()
-                if earlier.saved_branch and attempt.change.is_done:
+                if (earlier.saved_branch or earlier.is_being_restored) and attempt.change.is_done:
                     await attempt.series.delete_restored(earlier, worktree)
                 await self._clean_up(attempt, worktree)
         except (Exception, asyncio.CancelledError):

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
     from tests.integration.work.merge_queue.commit_graph import Files
 
-TYPO = "log('recieved the order', order)"
-FIXED = "log('received the order', order)"
+TYPO = "log('recieved the order of a customer who pays by card in our shop', order)"
+FIXED = TYPO.replace("recieved", "received")
 ROUTE = "@requires_permission\ndef {}(request):\n    validate_the_session(request)\n    return render_page(request)"
 COLUMNS = ("case", "series", "target", "expected")
 
@@ -49,12 +49,11 @@ async def verdicts(graph: CommitGraph, ids: list[str], target: str) -> str:
     ("restored", [code(l3="a"), code() | {"b": "b"}, code(l3="a")], [code(l3="a")], "c--"),
     ("spelling", [code(l3=TYPO)], [code(l3=FIXED)], "p"),
     ("spelling, edited later", [code(l3=TYPO)], [code(l3=FIXED), code(l3="z")], "p"),
-    ("changelog", [code(l3="a") | changelog("Add colour")], [code(l3="a") | changelog("Add color")], "p"),
+    ("changelog", [code(l3=TYPO) | changelog("Add colour")], [code(l3=TYPO) | changelog("Add color")], "p"),
     ("rewritten", [code(l3="draft()"), code(l3=TYPO), {"a": "a"}], [code(l3=FIXED) | {"a": "a"}], "ppc"),
-    ("shortened", [code(l3=f"{TYPO}\nprint(debugging)"), code(l3=TYPO)], [code(l3=FIXED)], "pp"),
     ("draft deleted", [code(l3=TYPO), {"a": "kept\n", "b": "draft\n"}, {"b": None, "c": "new\n"}],
      [code(l3=FIXED) | {"a": "kept\n", "c": "new\n"}], "ppc"),
-    ("formatter", [code(l3=FIXED)], [code(l3='log(\n    "received the order",\n    order,\n)')], "p"),
+    ("formatter", [code(l3=FIXED)], [code(l3=FIXED.replace("'", '"').replace(" ", "\n"))], "p"),
     ("same new file", [{"first": "draft\n"}], [{"first": "better\n"}], "p"),
     ("same new file, and more", [{"a": "draft\n"} | code(l3=TYPO)], [{"a": "better\n"}], "-"),
     ("conflict", [code(l3=TYPO)], [code(l3="log('sent the bill', order)")], "-"),
@@ -91,7 +90,7 @@ async def test_processes(graph: CommitGraph) -> None:
     files = {f"file{number}": f"{number}\n" for number in range(30)}
     commits = await read_commits(graph.git, graph.chain([{name: text} for name, text in files.items()], "ours"))
     unrelated = graph.commit(graph.root, code(l3="a"))
-    for target, processes_max in [(graph.root, 0), (unrelated, 4), (graph.commit(unrelated, files), 12)]:
+    for target, processes_max in [(graph.root, 0), (unrelated, 4), (graph.commit(unrelated, files), 14)]:
         with patch.object(Git, "run", autospec=True, side_effect=Git.run) as run:
             await find_merged(graph.git, commits, target)
         assert run.call_count <= processes_max

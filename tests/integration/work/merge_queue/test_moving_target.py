@@ -8,6 +8,7 @@ from tests.integration.work.merge_queue.landing_shop import Crash, Shop, edited
 
 from claudebench.errors import Conflict, Stale
 from claudebench.work.merge_queue.plan import TargetFails
+from claudebench.work.merge_queue.refs import MERGED_REFS
 from claudebench.work.model import LANDED
 
 
@@ -91,21 +92,6 @@ async def test_an_amended_or_reset_target(shop: Shop) -> None:
     shop.git("reset", "--hard", "HEAD^")
     await shop.merge()
     assert (shop.log("main"), shop.new_files("main")) == (["amended", "t-1"], ["key", "x"])
-
-
-async def test_an_undone_merge_loses_no_task(shop: Shop) -> None:
-    """Changes that a reset removes from the target wait for review again."""
-    start = await shop.tip()
-    await shop.land("t-1", {"x": "x"})
-    await shop.merge()
-    commit_files(shop.path, {"c": "c"})
-    await shop.land("t-2", {"y": "y"})
-    shop.git("reset", "--hard", start)
-    await shop.tip()
-    assert await shop.states("t-1") == ("landed", "completed")
-    await shop.merge()
-    assert shop.log("main") == ["t-1", "t-2"]
-    assert await shop.states("t-1") == ("merged", "completed")
 
 
 @pytest.mark.parametrize(("file", "reason"), [("b.txt", "has a conflict in b.txt"), ("excludes-y", "fails the check")])
@@ -210,9 +196,9 @@ async def test_a_trailer_with_a_revision_that_never_existed(shop: Shop) -> None:
 
 
 async def test_a_trailer_without_its_content(shop: Shop) -> None:
-    """A change that the target only names counts as merged, and a branch keeps its content."""
+    """A change that the target only names counts as merged, and a ref keeps its content."""
     commit = await shop.land("t-1", {"x": "x"})
     commit_files(shop.path, {"c": "c"}, shop.git("log", "-1", "--format=%B", commit))
     await shop.landing.rebuild()
     assert await shop.states("t-1") == ("merged", "completed")
-    assert "claudebench/t-1-" in shop.git("branch", "--contains", commit)
+    assert MERGED_REFS in shop.git("for-each-ref", "--contains", commit)

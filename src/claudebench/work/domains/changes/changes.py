@@ -87,6 +87,7 @@ async def update(request: model.ChangeUpdateRequest, context: Context, changes: 
 
     Omitted fields keep their values, but a new state clears `reason`. The reply has no diff. If the holder loses
     the task, a queued or checking change is reported as `working`. A landed or merged change stays as it is.
+    If a task in `dependsOn` has yet to land its change again, the task is released, and waits for it.
     """
     return context.record_change(await changes.update(context.origin(), request))
 

@@ -91,6 +91,10 @@ class ChangeUpdateRequest(ChangeRequest):
         Annotated[list[TaskId], Meta(max_length=IDS_MAX)] | None,
         Meta(description="The tasks whose changes it builds on"),
     ] = None
+    missing: Annotated[
+        Annotated[list[TaskId], Meta(max_length=IDS_MAX)] | None,
+        Meta(description="Those of them that the series lacks. An answer lets the task continue without them"),
+    ] = None
     reason: Annotated[str | None, Meta(description="Why it is in this state; a long text is shortened")] = None
     is_repair: Annotated[
         bool | None, Meta(description="With `working`: whether the agent repairs a conflict or a failed check")

@@ -89,6 +89,7 @@ class PackedUpdate(msgspec.Struct):
     revision: int | None
     repairs: int | None
     depends_on: list[str] | None
+    missing: list[str] | None
     reason: str | None
     is_repair: bool | None
     details: PackedDetails | None
@@ -105,6 +106,7 @@ class PackedOutcome(msgspec.Struct):
     revision: int
     commits: list[str]
     merged_into: str
+    overlaps: list[str] | None
     reason: str
     details: PackedDetails | None
 
@@ -166,6 +168,7 @@ class ChangeStore:
             revision=request.revision,
             repairs=request.repairs,
             depends_on=request.depends_on,
+            missing=request.missing,
             reason=request.reason and request.reason[:MESSAGE_MAX],
             is_repair=request.is_repair,
             details=_pack_details(request.details),
@@ -273,6 +276,7 @@ def _pack_outcome(outcome: ChangeOutcome) -> PackedOutcome:
         revision=outcome.revision,
         commits=outcome.commits[-COMMITS_MAX:],
         merged_into=outcome.merged_into,
+        overlaps=outcome.overlaps,
         reason=outcome.reason[:MESSAGE_MAX],
         details=_pack_details(outcome.details, outcome.revision),
     )

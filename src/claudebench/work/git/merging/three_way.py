@@ -186,6 +186,11 @@ async def _run_merge_tree(git: Git, ours: str, theirs: str) -> GitMerge:
     return GitMerge(tree, conflicts, paths_by_type["Auto-merging"], paths_by_type["CONFLICT (modify/delete)"])
 
 
+async def find_list_files(git: Git, paths: list[str]) -> set[str]:
+    """Return the paths whose entries a merge combines."""
+    return {*filter(is_changelog, paths), *await _find_unions(git, paths)}
+
+
 async def _find_unions(git: Git, paths: list[str]) -> set[str]:
     """Return the paths that have the attribute `merge=union`."""
     if not paths:

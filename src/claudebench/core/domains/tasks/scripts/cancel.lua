@@ -1,7 +1,7 @@
 -- cancel: ends an unfinished task. Its holder is refused from then on. A repeated call changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep ownership refuse event task_extension
+-- uses  presence sweep ownership refuse event task_extension dependents_extension
 -- ARGV  given_ms actor meta n reason
 -- Returns {position, n, doc, row, result, error, text, metadata}. `reason` is JSON.
 local t = load_task(n)
@@ -10,6 +10,7 @@ if refuse_task(t) then return refuse_task(t) end
 if t.status == 'cancelled' then return {last_position(), t.n, unpack(stored(n))} end
 if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
 
+before_giving_up(t)
 before_cancellation(t)
 finish(t, 'cancelled', 'error', reason)
 local payload = '{' .. task_members(t) .. ',"error":' .. reason .. '}'

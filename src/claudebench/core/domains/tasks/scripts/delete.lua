@@ -1,7 +1,7 @@
 -- delete: deletes a task that no instance holds.
 --
 -- flags  allow-oom
--- uses  presence sweep queue ownership transitions dependencies refuse event task_extension
+-- uses  presence sweep queue ownership transitions dependencies refuse event task_extension dependents_extension
 -- ARGV  given_ms actor meta n
 -- Returns {position}; fails with CONFLICT if the task is reserved or in progress, or has unmerged work.
 local t = load_task(n)
@@ -15,6 +15,7 @@ local refusal = refuse_deletion(t)
 if refusal then return refusal end
 
 withdraw(t, '')
+before_giving_up(t)
 before_deletion(t)
 remove_ready(t)
 forget({t})

@@ -1,6 +1,7 @@
 -- retry: resets a finished task to pending. Only a user can retry a dead letter.
 --
 -- uses  presence sweep task task_agent transitions refuse event task_extension advice_extension
+-- uses  dependents_extension
 -- ARGV  given_ms actor meta n epoch is_person has_choice choice
 -- `epoch` is the epoch in which the task ended, or ''. If `has_choice` is 1, `choice` replaces the task's agent.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
@@ -24,5 +25,6 @@ if has_new_agent then
   local patch = '"changed":["agent"],"patch":' .. cjson.encode({agent = choice})
   emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. patch .. '}')
 end
-local position = retry_task(t)
-return {position, t.n, unpack(stored(n))}
+if not reopen_with_work(t) then retry_task(t) end
+after_retry(t)
+return {last_position(), t.n, unpack(stored(n))}

@@ -30,6 +30,8 @@ from claudebench.server.dashboard.pages.review.entries import (
     requested_workspace,
     review_url,
 )
+from claudebench.server.dashboard.pages.task import as_client_task
+from claudebench.work.builds_on import BuildGraph, Dependants
 from claudebench.work.domains.backlog import explanation as explanation_commands
 from claudebench.work.domains.backlog import issues as issue_commands
 from claudebench.work.domains.changes import changes as change_commands
@@ -39,6 +41,8 @@ from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, 
 from claudebench.work.review.status import ChangeStatus
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from claudebench.agents.domains.usage.model import UsageRow
     from claudebench.client.records.issue import UnapprovedText
     from claudebench.server.dashboard.page import PageRequest
@@ -51,12 +55,16 @@ ENTRIES_SHOWN = 200  # under each heading, because an open page is requested aga
 
 @dataclass(frozen=True, slots=True)
 class ApprovedChanges:
-    """The approved changes of one series, which one button merges. `url` shows the progress and the result."""
+    """The approved changes of one series, which one button merges. `url` shows the progress and the result.
+
+    `unapproved_bases` are the changes that they build on, and that must be approved before they can be merged.
+    """
 
     workspace: str
     series: SeriesRecord
     entries: list[ReviewEntry]
     url: str
+    unapproved_bases: Sequence[str] = ()
 
     @property
     def params(self) -> dict[str, object]:
@@ -71,7 +79,8 @@ class OpenChange:
     Args:
         revision: the revision with which the page was opened. Decisions are sent with its `digest`.
         why: why no agent has begun the task, if it is pending.
-        dependants: the ids of the tasks that build on it.
+        bases: the other landed changes without which it cannot be merged.
+        dependants: the work that builds on it.
         rejection: the overall comment of the last rejection.
         issue_text: the outsider's text that waits for approval, if the user may approve it.
         next_url: the next undecided change, or else the summary.
@@ -83,7 +92,8 @@ class OpenChange:
     series: SeriesRecord
     usage: UsageRow | None
     why: TaskExplanation | None
-    dependants: list[str]
+    bases: list[str]
+    dependants: Dependants
     rejection: str
     issue_text: UnapprovedText | None
     next_url: str
@@ -155,6 +165,7 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
     is_pending = entry.item.task_status == "pending"
     # A narrow window shows the list until the user has chosen a change, also after an update.
     shows_list = "list" in page.query or "id" not in page.query
+    graph = _read_graph(entry.workspace, entries)
     return OpenChange(
         entry=entry,
         revision=revision,
@@ -164,7 +175,8 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
         why=await page.read(explanation_commands.why, TaskIdRequest(id=entry.item.id), entry.workspace)
         if is_pending
         else None,
-        dependants=_list_dependants(entry, entries),
+        bases=graph.list_bases([entry.item.id]),
+        dependants=graph.list_dependants(entry.item.id),
         rejection=_find_rejection(entry),
         issue_text=await _read_issue_text(page, entry),
         next_url=_find_next_url(page, entry, entries),
@@ -202,20 +214,10 @@ def _find_next_url(page: PageRequest, current: ReviewEntry, entries: list[Review
     return next((entry.url for entry in undecided if entry.position > current.position), undecided[0].url)
 
 
-def _list_dependants(entry: ReviewEntry, entries: list[ReviewEntry]) -> list[str]:
-    """Return the tasks that build on a task, directly or through others."""
-    needed_by = defaultdict(list)
-    for other in entries:
-        if other.workspace == entry.workspace and other.task:
-            for dependency in {*other.task.depends_on, *other.record.depends_on}:
-                needed_by[dependency].append(other.item.id)
-    found: dict[str, None] = {}
-    unvisited = [entry.item.id]
-    while unvisited:
-        dependants = needed_by.pop(unvisited.pop(), [])
-        found |= dict.fromkeys(dependants)
-        unvisited += dependants
-    return list(found)
+def _read_graph(workspace: str, entries: list[ReviewEntry]) -> BuildGraph:
+    entries = [entry for entry in entries if entry.workspace == workspace]
+    tasks = [as_client_task(entry.task) for entry in entries if entry.task]
+    return BuildGraph([entry.record for entry in entries], tasks)
 
 
 def _find_rejection(entry: ReviewEntry) -> str:
@@ -256,7 +258,8 @@ async def _group_approved(page: PageRequest, entries: list[ReviewEntry]) -> list
     groups = []
     for (workspace, name), approved in by_series.items():
         url = review_url(page, workspace, merge=" ".join(entry.item.id for entry in approved))
-        groups.append(ApprovedChanges(workspace, await _read_series(page, workspace, name), approved, url))
+        bases = _read_graph(workspace, entries).list_bases(entry.item.id for entry in approved)
+        groups.append(ApprovedChanges(workspace, await _read_series(page, workspace, name), approved, url, bases))
     return groups
 
 

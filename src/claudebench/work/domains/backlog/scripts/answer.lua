@@ -5,6 +5,7 @@
 -- KEYS  task
 -- ARGV  given_ms actor meta n epoch by text accept without_work
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
+local ACCEPTED_MAX = 1000
 
 -- Lets the agent of an open pull request just reply. On the forge, nobody can accept that nothing has changed, so an
 -- answer such as "Fine, I will rerun it" would only bring the same question back.
@@ -14,6 +15,17 @@ local function allow_reply(t)
   p.accepts_no_change = true
   p.review_key = 'answer/' .. t.epoch
   store_pull_request(p)
+end
+
+-- Records that the user lets a change continue without the changes that its series lacks.
+local function accept_missing(c)
+  local accepted = c.continues_without or {}
+  for _, task_id in ipairs(c.missing) do
+    if #accepted < ACCEPTED_MAX then accepted[#accepted + 1] = task_id end
+  end
+  c.continues_without = accepted
+  c.missing = nil
+  store_change(c)
 end
 
 local t = load_task(n)
@@ -41,6 +53,7 @@ end
 if text ~= '' and accept == '1' then add_comment(n, by, text) end -- no agent will run
 if text ~= '' and accept ~= '1' then add_instruction(t, by, text) end
 reset_rounds(t)
+if c and c.missing and c.missing[1] then accept_missing(c) end
 if accept ~= '1' and question.kind == 'no change' then allow_reply(t) end
 if accept == '1' and c and (c.landed_revision > 0 or has_rejected_work) then keep_as_it_is(c) end
 if accept == '1' and resume_parts(t) then

@@ -2,29 +2,44 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep task dependencies persons changes change_records series refuse event change_tasks pull_requests
--- uses  status_facts
+-- uses  status_facts unlanded_work reopening split_tasks
 -- KEYS  changedetails task dependents
 -- ARGV  given_ms actor meta packed_update
 -- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details, line comments, CI log}.
 local DEPENDENCIES_MAX = 200
 
+-- Returns whether a task's change has left its series, and a worker is going to land it again.
+local function is_returning(t)
+  local c = not finished(t) and change_of(t)
+  return c and c.removed_revision >= c.landed_revision and c.landed_revision > c.dropped_revision
+    and not is_change_done(c)
+end
+
+local function would_be_circular(t, dependency)
+  return dependency.n == t.n or is_part_of(t, dependency) or redis.call('ZSCORE', k_dependents(t.n), dependency.n)
+end
+
 -- A change can build on tasks that its own task does not name, such as the parts of a dependency. They become its
--- dependencies, so that it waits when one of them is reopened.
+-- dependencies, so that it waits when one of them is reopened. Returns the numbers of those that it must wait for now.
 local function add_dependencies(t, task_ids)
   local numbers = dependencies_of(t)
   local is_known = {}
+  local returning = {}
   for _, number in ipairs(numbers) do is_known[number] = true end
   for _, task_id in ipairs(task_ids) do
     local other = find_task(task_id)
-    local is_new = other and other.status == 'completed' and not is_known[other.n]
-    local is_circular = is_new and redis.call('ZSCORE', k_dependents(t.n), other.n)
-    if is_new and not is_circular and #numbers < DEPENDENCIES_MAX then
-      is_known[other.n] = true
-      numbers[#numbers + 1] = other.n
+    if other and not would_be_circular(t, other) and #numbers < DEPENDENCIES_MAX then
+      local must_wait = is_returning(other)
+      if must_wait then returning[#returning + 1] = other.n end
+      if not is_known[other.n] and (must_wait or other.status == 'completed') then
+        is_known[other.n] = true
+        numbers[#numbers + 1] = other.n
+      end
     end
   end
   redis.call('HSET', k_task(t.n), 'deps', table.concat(numbers, ' '))
   index_dependencies(t)
+  return returning
 end
 
 -- Returns an error unless a series matches the task's active pull request `p`, which can be nil.
@@ -73,14 +88,19 @@ c.title = title_of(t)
 c.revision = revision
 c.repairs = update.repairs or c.repairs
 c.depends_on = update.depends_on or c.depends_on
+c.missing = update.missing or c.missing
 c.findings = update.findings or c.findings
 c.reason = update.reason or c.reason
 if update.is_repair ~= nil then c.is_repair = update.is_repair end
 if is_transition then c.updated_ms = now_ms end
 if is_in_queue(c) then c.queued_ms = c.queued_ms or now_ms else measure_wait(c) end
 if is_transition and c.state == 'check_failed' then measure_check(update.details) end
-if update.depends_on then add_dependencies(t, update.depends_on) end
+local awaited = update.depends_on and add_dependencies(t, update.depends_on) or {}
 store_series(s)
 save_change(c, update.details)
 if is_transition then emit_change(c, c.state, c.revision) end
+for _, number in ipairs(awaited) do
+  release_if_held(t, 'dependency reopened')
+  wait_again(t, number)
+end
 return reply(c)

@@ -26,28 +26,14 @@ local function is_from_other_branch(c, outcome, series_name)
   return is_pull_series(c.series) or is_pull_series(series_name)
 end
 
--- Each of the next three functions returns the verb of the event to append, or nil if the outcome was known.
-local function apply_landing(c, outcome, is_newly_landed)
-  local was_merged = c.merged_revision >= outcome.revision
-  if not is_newly_landed and not was_merged then return nil end
-  if was_merged then -- the user has reset the target
-    c.merged_revision = 0
-    c.merged_into = ''
-    c.is_unaccepted = nil
-  end
-  if accepts_revision(c, outcome.revision) and outcome.revision == c.landed_revision then
-    enter_state(c, 'landed', outcome.reason)
-  end
-  return 'landed'
-end
-
+-- Each of the next two functions returns the verb of the event to append, or nil if the outcome was known.
 local function apply_merge(c, outcome)
   if c.merged_revision >= outcome.revision then return nil end
   c.merged_revision = outcome.revision
   c.merged_into = outcome.merged_into
   if c.state == 'dropped' then
     c.is_unaccepted = true
-  elseif outcome.revision == c.landed_revision and not awaits_revision(c) then
+  elseif outcome.revision == c.landed_revision and not awaits_revision(c) and not is_being_restored(c) then
     enter_state(c, 'merged', outcome.reason)
   end
   return 'merged'
@@ -72,13 +58,16 @@ local function apply_outcome(c, outcome, series_name)
   if is_newly_landed then c.is_unpushed = nil end
   local is_latest = outcome.revision == c.landed_revision
   if is_latest and outcome.commits[1] then c.commits = outcome.commits end
+  if is_latest and outcome.overlaps then c.overlaps = outcome.overlaps end
   if outcome.state == 'merged' then return apply_merge(c, outcome) end
   if outcome.state ~= 'landed' then return apply_removal(c, outcome) end
   if is_latest and c.series ~= series_name then
     c.series = series_name
     c.merge_requested_by = nil -- it was meant for another target
   end
-  return apply_landing(c, outcome, is_newly_landed)
+  if not is_newly_landed then return nil end
+  if accepts_revision(c, outcome.revision) then enter_state(c, 'landed', outcome.reason) end
+  return 'landed'
 end
 
 -- Saves a change after apply_outcome, which has returned `verb`. Returns the verb for emit_outcome, or nil.

@@ -59,11 +59,10 @@ local function dropped_tasks_in(question)
   return numbers
 end
 
--- Suspends an unfinished task until the user decides whether it continues without the task number `dropped`.
-local function ask_about_drop(t, dropped)
+-- Suspends an unfinished task, and puts a question before its earlier one. `dropped` is a task's number, or nil.
+local function add_question(t, text, dropped)
   if t.options.needs_approval then return end -- the user has yet to decide about the whole task
   release_if_held(t, 'dependency dropped')
-  local text = describe_drop(dropped)
   local facts = {dropped = {}}
   add_comment(t.n, 'claudebench', cjson.encode(text), true)
   if t.options.is_asking then -- the earlier question still needs its answer
@@ -71,9 +70,12 @@ local function ask_about_drop(t, dropped)
     text = text .. '\n\n' .. earlier.text
     facts = {dropped = dropped_tasks_in(earlier), private = earlier.private}
   end
-  table.insert(facts.dropped, 1, dropped)
+  if dropped then table.insert(facts.dropped, 1, dropped) end
   suspend(t, is_taken_over(t) and 'taken over' or 'question', 'claudebench', text, facts)
 end
+
+-- Asks the user whether a task continues without the task number `dropped`.
+local function ask_about_drop(t, dropped) add_question(t, describe_drop(dropped), dropped) end
 
 -- Returns the part of an asking task's question that is about drops, or '', and its facts for `suspend`.
 local function open_drop_questions(t)
