@@ -129,7 +129,10 @@ async def test_a_part_builds_on_its_parent(backlog: Backlog, shared: Server) -> 
     assert "Merge it together with t-1." in (await backlog.review("merge", "t-2", "--yes")).err
     await backlog.decide("change.approve", "t-2", digest=(await backlog.change("t-2"))["digest"])
     assert "To merge, also approve t-1" in await read_review_page(shared, backlog, "summary=1")
-    assert "cannot be merged before the revision: t-2, t-3." in await read_review_page(shared, backlog, "id=t-1")
+    warning = "cannot be merged until it is revised: t-2, t-3."
+    assert warning in await read_review_page(shared, backlog, "id=t-1")
+    async with shared.client(token=shared.operator_token) as browser:
+        assert warning in await read_page(browser, f"/tasks/{backlog.address[-1]}/t-1")
 
     command = (sys.executable, "-m", "claudebench", "review", "reject", "t-1", "Rename it", *backlog.address)
     variables = {"PATH": os.environ["PATH"], **backlog.variables}

@@ -104,8 +104,6 @@ class RandomTeam:
             weights |= {self._merge: 4, self._squash: 3, self._add_foreign_commit: 1}
         if self._has_remote and self.seen["merge"]:
             weights[self._push] = 2
-        if self._find_reported_merge(clone):
-            weights |= {self._amend: 6, self._rebase: 4, self._undo_merge: 4}
         if self.seen["merge"] and not self._is_nested:  # no command survives the deletion of its clone
             weights[self._clone_again] = 1
         (operation,) = self._random.choices(list(weights), list(weights.values()))
@@ -204,6 +202,8 @@ class RandomTeam:
         self._note("merge", f"{names} in {clone.path.name}")
         merge = clone.merge_on_dashboard if names and self._uses_dashboard else clone.merge
         self._run_command(clone, self._allow_refusal(merge(names)), is_merge=True)
+        if self._find_reported_merge(clone):
+            self._random.choice((self._amend, self._amend, self._rebase, self._undo_merge, self._rebuild))(clone)
 
     def _push(self, clone: CloneCommands) -> None:
         self._note("push", clone.path.name)

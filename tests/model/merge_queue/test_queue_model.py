@@ -1,4 +1,12 @@
-"""Whatever a team does, and wherever its commands are killed, the merge queue publishes only checked work, once."""
+"""Whatever a team does, and wherever its commands are killed, the merge queue publishes only checked work, once.
+
+The team also amends, rebases and resets what `review merge` has merged, and deletes its clones.
+
+The promise has one exception. A squash by hand *disguises* work if it removes the trailers, and the queue cannot have
+the squashed commits to compare with: a command is moving them at that moment, a kill has kept a landing from being
+recorded, or the remote's branch is deleted with the squash. Disguised work is not lost either. But it can be submitted
+again, or the user can be asked about it.
+"""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ class ChangeState(StrEnum):
     LANDED = "landed"  # it is in the series, and waits for review
     REJECTED = "rejected"  # the user wants another revision
     EVICTED = "evicted"  # it no longer applied or passed, so its task was reopened
-    PROBABLY_MERGED = "probably_merged"  # the target has nearly all its lines; the user decides
+    PROBABLY_MERGED = "probably_merged"  # the target seems to have an edited copy; the user decides
     SET_ASIDE = "set_aside"  # someone removed it from the series, or it has no task to return to; the user decides
     DROPPED = "dropped"
     MERGED = "merged"

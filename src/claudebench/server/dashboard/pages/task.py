@@ -36,12 +36,13 @@ from claudebench.server.dashboard.conversation import (
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
+from claudebench.work.builds_on import BuildGraph, Dependants
 from claudebench.work.domains.backlog import explanation as explanation_commands
 from claudebench.work.domains.changes import changes as change_commands
 from claudebench.work.domains.changes.model import ChangeGetRequest
 from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles, read_metadata
 from claudebench.work.review.items import add_forge_records, read_item
-from claudebench.work.review.status import describe_obstacle
+from claudebench.work.review.status import UNFINISHED, describe_obstacle
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -102,6 +103,7 @@ ICONS = {
 ATTEMPTS_SHOWN = 20
 EVENTS_MAX = 1000
 EVENTS_SHOWN = 200
+TASKS_READ = 500  # of each status, to find those that build on the task
 SESSIONS_READ = 5
 SEARCHES_MAX = 10  # each reads 2,000 events
 OUTPUT_PAGES = 30
@@ -340,6 +342,7 @@ async def read_task(page: PageRequest) -> PageContent:
         "model": ", ".join(used_models) or chosen_model,
         "usage": usage.total,
         "obstacle": describe_obstacle(record) if record else "",
+        "dependants": await _read_dependants(page, workspace, id_) if item.is_mergeable else None,
         "row": TaskRow(workspace, task, item),
         "task": task,
         "item": item,
@@ -402,6 +405,14 @@ async def _read_change(page: PageRequest, workspace: str, id_: str) -> ChangeRec
     with suppress(NotFound):
         return await page.read(change_commands.get, ChangeGetRequest(id=id_), workspace)
     return None
+
+
+async def _read_dependants(page: PageRequest, workspace: str, id_: str) -> Dependants:
+    server = page.reader(workspace)
+    changes = await server.change.list()
+    task_pages = [await server.task.list(status=status, limit=TASKS_READ) for status in UNFINISHED]
+    tasks = [task for task_page in task_pages for task in task_page.tasks]
+    return BuildGraph(changes.changes, tasks).list_dependants(id_)
 
 
 async def _read_conversation(

@@ -55,7 +55,9 @@ EVENTS = (
     EventType("change.merged_locally", "a revision reached a local target, and is not pushed yet", ChangeTransition),
     EventType("change.rejected", "the user requested another revision of a change", ChangeTransition),
     EventType("change.evicted", "a change left its series, and its task was reopened", ChangeTransition),
-    EventType("change.probably_merged", "the target gained nearly all the lines of a change", ChangeTransition),
+    EventType(
+        "change.probably_merged", "the target gained what seems to be an edited copy of a change", ChangeTransition
+    ),
     EventType("change.set_aside", "a change left its series, and waits for the user", ChangeTransition),
     EventType("change.dropped", "the user dropped a change", ChangeTransition),
     EventType("change.merged", "a revision reached the target", ChangeTransition),
