@@ -220,9 +220,11 @@ def simulate(monkeypatch: pytest.MonkeyPatch) -> None:
     async def start_git(*command: str, env: dict[str, str], **_: Any) -> BlockingGit | BlockingGitSession:
         return BlockingGitSession(command, env) if "--batch-command" in command else BlockingGit(command, env)
 
-    def flock(file: IO[str], operation: int) -> None:
+    def flock(file: IO[str] | int, operation: int) -> None:
         _flock(file, operation)
-        current_process().locked_files.add(file)
+        if operation != fcntl.LOCK_UN:
+            assert not isinstance(file, int)
+            current_process().locked_files.add(file)
 
     def erase_at_once(worktrees_dir: Path) -> None:
         for path in eraser.list_discarded(worktrees_dir):
