@@ -134,11 +134,11 @@ class QueueEntry:
 class PlannedBatch(NamedTuple):
     """Members of a failed batch that are checked together next, without newer arrivals.
 
-    Files that have failed before get a second try only if each member has passed alone.
+    With `was_examined`, none has failed alone, so files that have failed before get a second try.
     """
 
     entries: list[QueueEntry]
-    has_passed_alone: bool = False
+    was_examined: bool = False
 
 
 class BatchLander:
@@ -298,7 +298,7 @@ class BatchLander:
     async def _check_batch(self, commit: str, planned: PlannedBatch | None) -> CheckResult:
         """Return the batch's result, and adapt the size limit to it."""
         failure = await self._series.checks.find_failure(commit)  # as for a second half, once the first has landed
-        if failure and (failure.timed_out or not planned or not planned.has_passed_alone):
+        if failure and (failure.timed_out or not planned or not planned.was_examined):
             return failure
         await _report_stage(self._batch, TaskStage.CHECKING)
         names = list_names([entry.submission.task_id for entry in self._batch])
@@ -501,7 +501,10 @@ class BatchLander:
         return singles
 
     async def _examine(self, view: SeriesView, members: list[QueueEntry], singles: dict[QueueEntry, str]) -> None:
-        """Check the members of a failed batch alone. This runs without the series' turn, and moves no branch."""
+        """Check the members of a failed batch alone. This runs without the series' turn, and moves no branch.
+
+        A member whose check is aborted returns to the queue with those that pass.
+        """
         checks = self._series.checks
         unchecked = set(singles)
         cleared = list(members)
@@ -511,7 +514,7 @@ class BatchLander:
             with suppress(CheckAborted):
                 try:
                     result = await checks.find_failure(request.commit)
-                    result = result or await checks.try_once(request._replace(may_wait=True))
+                    result = result or await checks.try_once(request._replace(is_optional=True))
                     if result.has_failed:
                         cleared.remove(entry)
                 finally:
@@ -563,7 +566,10 @@ class BatchLander:
         await _report_stage(entries, TaskStage.QUEUED)
         for entry in entries:
             entry.is_examined = False
-        self._planned.append(PlannedBatch(entries, has_passed_alone=True))
+        if self._planned and self._planned[-1].was_examined:
+            self._planned[-1].entries.extend(entries)
+        else:
+            self._planned.append(PlannedBatch(list(entries), was_examined=True))
         self._has_work.set()
 
 

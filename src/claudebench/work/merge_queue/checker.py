@@ -55,13 +55,13 @@ class CheckRequest(NamedTuple):
 
     Args:
         abort_on: once one of these is done, the run raises `CheckAborted`, and no result is kept.
-        may_wait: whether other checks go first.
+        is_optional: whether other checks go first. It is aborted if only one check may run when its turn comes.
     """
 
     commit: str
     description: str
     abort_on: Collection[Future[Any]] = ()
-    may_wait: bool = False
+    is_optional: bool = False
 
     def raise_if_aborted(self) -> None:
         """Raise `CheckAborted` if nobody needs the result any more."""
@@ -208,8 +208,11 @@ class TreeChecker:
             if is_alone:  # other checks continue while this one waits for the agents
                 await held.enter_async_context(self.agents.close(keep_waiting))
                 self._is_wait_reported = False
-            (slot,) = await held.enter_async_context(self._slots.take(is_alone=is_alone, may_wait=request.may_wait))
+            slots = self._slots.take(is_alone=is_alone, may_wait=request.is_optional)
+            (slot,) = await held.enter_async_context(slots)
             request.raise_if_aborted()
+            if request.is_optional and self.limit == 1:  # a trial has just found that out
+                raise CheckAborted
             yield slot
 
     async def run(self, request: CheckRequest, slot: int, start_line: asyncio.Barrier | None = None) -> CheckRun:
@@ -309,7 +312,7 @@ class TreeChecker:
                 runs = await self._run_pairs(commit)
             finally:
                 self._is_trying = False
-            if limit := await self._judge_trial(commit, runs):
+            if limit := await self._judge_trial(commit, runs, alone_s=self.usual_s or result.seconds):
                 self._is_trial_in_doubt = False
                 self._failed_in_overlap.clear()
                 if limit != self.limits.read():
@@ -339,9 +342,8 @@ class TreeChecker:
 
         return await gather_all(*map(run_in, slots))
 
-    async def _judge_trial(self, commit: str, runs: list[CheckRun]) -> CheckLimit | None:
+    async def _judge_trial(self, commit: str, runs: list[CheckRun], *, alone_s: float) -> CheckLimit | None:
         """Return what the runs of a trial show. Return None if the commit no longer passes at all."""
-        alone_s = self.usual_s
         passed = [run for run in runs if not run.result.has_failed]
         if passed:
             await self.save(commit, passed[-1])
