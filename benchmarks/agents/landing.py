@@ -61,7 +61,8 @@ elif [ "$SHARED" != none ]; then
 fi
 """
 CHECK = """\
-number=$(find "$EVENTS" -name 'checked.*' | grep -c .)
+number=0
+until mkdir "$EVENTS/number.$number" 2>/dev/null; do number=$((number + 1)); done
 sleep "$CHECK_S"
 : > "$EVENTS/checked.$number"
 case " $FLAKY_CHECKS " in *" $number "*)
@@ -121,7 +122,8 @@ async def run_worker(project: ScratchProject, url: str, options: argparse.Namesp
     with log_path.open("w") as log:
         worker = await asyncio.create_subprocess_exec(
             *CLAUDEBENCH, "work", "--url", url, "--workspace", "shop", "--agents", str(options.agents), "--until-empty",
-            "--check", project.check, "--", "sh", project.folder / "agent.sh", "{description}",
+            "--check", project.check, "--parallel-checks", options.parallel_checks,
+            "--", "sh", project.folder / "agent.sh", "{description}",
             cwd=project.top, env=project.environment, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
         )  # fmt: skip
     time_limit = asyncio.get_running_loop().call_later(options.seconds, worker.kill)
@@ -237,6 +239,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--tasks", type=int, default=16, help="size of the backlog")
     parser.add_argument("--agents", type=int, default=8, help="agents that work at once")
     parser.add_argument("--check", type=float, default=10, help="the check's duration in seconds")
+    parser.add_argument("--parallel-checks", default="auto", help="checks that may run at once")
     parser.add_argument("--agent", type=float, default=10, help="an agent's time for a task, in seconds")
     parser.add_argument("--repair", type=float, default=3, help="an agent's time for a repair, in seconds")
     parser.add_argument("--spread", type=float, default=0, help="variation of --agent; 0.5 is plus or minus half")
