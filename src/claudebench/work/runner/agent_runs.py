@@ -197,12 +197,51 @@ async def _run_program(
 
     `is_interrupted` means that an earlier run of this round has begun the work.
     """
-    job = attempt.job
+    previous = copy(worktree.state)
+    assignment = await _write_assignment(attempt, worktree, program, is_interrupted=is_interrupted)
+    await _begin_run(attempt, worktree, program, assignment.conversation)
+    environment = worktree.environment
+    if attempt.repository.checker.is_exclusive:
+        environment["CLAUDEBENCH_EXCLUSIVE_CHECK"] = "1"
+    try:
+        with worktree.files.protect_settings(is_for_agent=True):
+            async with reporting_changed_files(attempt, worktree):
+                ending = await attempt.programs.run_until_reported(
+                    attempt.job, program, assignment, environment, [worktree.lock]
+                )
+    except Unguarded as error:
+        # After an earlier run, the task's own change is the likely cause, so other tasks can continue.
+        if previous.agent and not isinstance(error, CannotConfine):
+            raise FailTask(str(error)) from None
+        _undo_run(worktree, previous)
+        attempt.programs.pool.pause(program, str(error))
+        return None
+
+    worktree.state.add_refused_calls([attempt.job.mask(call) for call in ending.report.refused_calls or ()])
+    # `guarded` means that one of the agent's hooks has reached the server during this run.
+    ended_normally = ending.code == 0 and not ending.is_over_budget
+    if program.has_hooks and ended_normally and not ending.report.guarded:
+        attempt.programs.pool.pause_queue(NO_HOOK.format(program.name, attempt.job.id), until=wait_forever)
+        raise Paused("the queue is paused")
+
+    if ending.failure_kind in _AGENT_FAILURES and not ending.activity.has_answered:
+        _undo_run(worktree, previous)
+    # After any other end, the model may never have seen this run's instructions, so the next prompt repeats them.
+    elif ended_normally or ending.report.outcome:
+        progress = await attempt.track_instructions("end", number=last_number(assignment.task))
+        worktree.state.instructions_read = progress.read
+        worktree.save_state()
+    return ending
+
+
+async def _write_assignment(
+    attempt: CodingAttempt, worktree: Worktree, program: Program, *, is_interrupted: bool
+) -> Assignment:
+    """Return the prompt and the conversation of a run, and put the files that it is lent into the worktree."""
     state = worktree.state
     briefing, task_json = await _read_task(attempt)
     task = briefing.task
-    previous = copy(state)
-    conversation = state.conversation if is_same_agent(previous.agent, program.name) else ""
+    conversation = state.conversation if is_same_agent(state.agent, program.name) else ""
     rule = _describe_next_steps(attempt)
     style = await attempt.series.commit_style()
     if not conversation:
@@ -218,48 +257,20 @@ async def _run_program(
     prompt = write_prompt(briefing, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     save_conversation = partial(_save_conversation, worktree)
-    assignment = Assignment(
+    return Assignment(
         task, worktree.directory, prompt, conversation, save_conversation, worktree.files.sandbox, task_json
     )
 
-    await attempt.programs.save_agent(job, program)
+
+async def _begin_run(attempt: CodingAttempt, worktree: Worktree, program: Program, conversation: str) -> None:
+    """Record and show which program works on the task now."""
+    state = worktree.state
+    await attempt.programs.save_agent(attempt.job, program)
     state.begin_run(program.name, conversation, has_preset=program.choice is not None)
     worktree.save_state()
     stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING
     attempt.show_stage(stage, program.name)
-    job.note(f"{program.name} starts {stage.label}")
-    environment = worktree.environment
-    if attempt.repository.checker.is_exclusive:
-        environment["CLAUDEBENCH_EXCLUSIVE_CHECK"] = "1"
-    try:
-        with worktree.files.protect_settings(is_for_agent=True):
-            async with reporting_changed_files(attempt, worktree):
-                ending = await attempt.programs.run_until_reported(
-                    job, program, assignment, environment, [worktree.lock]
-                )
-    except Unguarded as error:
-        # After an earlier run, the task's own change is the likely cause, so other tasks can continue.
-        if previous.agent and not isinstance(error, CannotConfine):
-            raise FailTask(str(error)) from None
-        _undo_run(worktree, previous)
-        attempt.programs.pool.pause(program, str(error))
-        return None
-
-    state.add_refused_calls([attempt.job.mask(call) for call in ending.report.refused_calls or ()])
-    # `guarded` means that one of the agent's hooks has reached the server during this run.
-    ended_normally = ending.code == 0 and not ending.is_over_budget
-    if program.has_hooks and ended_normally and not ending.report.guarded:
-        attempt.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), until=wait_forever)
-        raise Paused("the queue is paused")
-
-    if ending.failure_kind in _AGENT_FAILURES and not ending.activity.has_answered:
-        _undo_run(worktree, previous)
-    # After any other end, the model may never have seen this run's instructions, so the next prompt repeats them.
-    elif ended_normally or ending.report.outcome:
-        progress = await attempt.track_instructions("end", number=last_number(task))
-        state.instructions_read = progress.read
-        worktree.save_state()
-    return ending
+    attempt.job.note(f"{program.name} starts {stage.label}")
 
 
 async def _collect_feedback(attempt: CodingAttempt, worktree: Worktree, task: Task, *, is_resumed: bool) -> Feedback:
