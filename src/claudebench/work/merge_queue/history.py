@@ -181,13 +181,16 @@ async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCom
         unique = commit
         identity = identities[commit.id]
         if identity in taken or identity == identities.get(commit.parent):
-            # A replay stores this message. So the duplicate keeps its own id after the original is dropped.
-            unique = identify_commit(
-                replace(commit, message=f"{commit.message}\n\n(replay of commit {commit.id})".strip())
-            )
+            unique = as_duplicate(commit)
         taken.add((unique.change_id, unique.revision))
         series.append(unique)
     return series
+
+
+def as_duplicate(commit: SeriesCommit) -> SeriesCommit:
+    """Return a commit that repeats the trailer of an earlier one, as a change of its own."""
+    # A replay stores this message. So the duplicate keeps its own id after the original is dropped.
+    return identify_commit(replace(commit, message=f"{commit.message}\n\n(replay of commit {commit.id})".strip()))
 
 
 def identify_commit(commit: LoggedCommit) -> SeriesCommit:

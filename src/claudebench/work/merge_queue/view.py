@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.client.records.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
 from claudebench.work.git.commit_log import read_log, read_paths
-from claudebench.work.merge_queue.history import identify_commit, read_commits, read_merged_revisions, read_series
+from claudebench.work.merge_queue.history import (
+    as_duplicate,
+    identify_commit,
+    read_commits,
+    read_merged_revisions,
+    read_series,
+)
 from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
 from claudebench.work.merge_queue.recorded_merges import MergeLoss, RecordedMerge, find_losses
 from claudebench.work.model import LANDED, REASON_BYTES_MAX, fit
@@ -255,8 +261,13 @@ class SeriesReader:
             revisions = earlier.target_revisions
         else:
             content, revisions = await asyncio.gather(reading, read_merged_revisions(self._git, tips.target))
-        merged = await find_merged(self._git, content.commits, tips.target)
-        self._facts = BranchFacts(tips, content.commits, content.is_linear, merged, revisions, kept={})
+        commits = content.commits
+        if any(commit.revision <= revisions.get(commit.change_id, 0) for commit in commits):
+            # A commit on top of the merged original, as after `git commit -C`, is not that original.
+            below = await read_merged_revisions(self._git, commits[0].parent)
+            commits = [as_duplicate(each) if each.revision == below.get(each.change_id) else each for each in commits]
+        merged = await find_merged(self._git, commits, tips.target)
+        self._facts = BranchFacts(tips, commits, content.is_linear, merged, revisions, kept={})
         return self._facts
 
     async def _report_own_merges(self, view: SeriesView, facts: BranchFacts) -> None:

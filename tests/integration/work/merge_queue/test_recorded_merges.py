@@ -141,3 +141,14 @@ async def test_similarity_does_not_merge_a_rejected_change(shop: Shop) -> None:
     await shop.tip()
     change = await shop.change("t-1")
     assert (change.merged_revision, bool(change.saved_branch)) == (0, True)
+
+
+async def test_a_commit_that_copies_a_merged_trailer(shop: Shop) -> None:
+    """It stays a change of its own when the original is merged."""
+    first = await shop.land("t-1", {"x": "x"})
+    tip = await shop.land("t-2", {"y": "y"})
+    shop.git("branch", "--force", LANDED, shop.commit_on(tip, {"fix": ""}, shop.git("log", "-1", "--format=%B", first)))
+    await shop.tip()
+    await shop.merge("t-1")
+    await shop.merge()
+    assert shop.new_files("main") == ["fix", "x", "y"]
