@@ -501,10 +501,7 @@ class BatchLander:
         return singles
 
     async def _examine(self, view: SeriesView, members: list[QueueEntry], singles: dict[QueueEntry, str]) -> None:
-        """Check the members of a failed batch alone. This runs without the series' turn, and moves no branch.
-
-        A member whose check is aborted returns to the queue with those that pass.
-        """
+        """Check the members of a failed batch alone. This runs without the series' turn, and moves no branch."""
         checks = self._series.checks
         unchecked = set(singles)
         cleared = list(members)
@@ -514,7 +511,7 @@ class BatchLander:
             with suppress(CheckAborted):
                 try:
                     result = await checks.find_failure(request.commit)
-                    result = result or await checks.try_once(request._replace(is_optional=True))
+                    result = result or await checks.try_once(request._replace(may_wait=True))
                     if result.has_failed:
                         cleared.remove(entry)
                 finally:

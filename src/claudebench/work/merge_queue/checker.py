@@ -55,13 +55,13 @@ class CheckRequest(NamedTuple):
 
     Args:
         abort_on: once one of these is done, the run raises `CheckAborted`, and no result is kept.
-        is_optional: whether other checks go first. It is aborted if only one check may run when its turn comes.
+        may_wait: whether other checks go first.
     """
 
     commit: str
     description: str
     abort_on: Collection[Future[Any]] = ()
-    is_optional: bool = False
+    may_wait: bool = False
 
     def raise_if_aborted(self) -> None:
         """Raise `CheckAborted` if nobody needs the result any more."""
@@ -208,11 +208,8 @@ class TreeChecker:
             if is_alone:  # other checks continue while this one waits for the agents
                 await held.enter_async_context(self.agents.close(keep_waiting))
                 self._is_wait_reported = False
-            slots = self._slots.take(is_alone=is_alone, may_wait=request.is_optional)
-            (slot,) = await held.enter_async_context(slots)
+            (slot,) = await held.enter_async_context(self._slots.take(is_alone=is_alone, may_wait=request.may_wait))
             request.raise_if_aborted()
-            if request.is_optional and self.limit == 1:  # a trial has just found that out
-                raise CheckAborted
             yield slot
 
     async def run(self, request: CheckRequest, slot: int, start_line: asyncio.Barrier | None = None) -> CheckRun:

@@ -206,20 +206,16 @@ async def test_a_failure_beside_an_agent_is_repeated_alone(shop: Shop, parallel_
     assert shop.effect is OverlapEffect.FAILURE
 
 
-async def test_a_slow_trial_ends_the_checks_of_single_members(shop: Shop) -> None:
-    """Members that still wait for a worktree are checked together instead."""
+async def test_a_slow_trial_lowers_the_limit(shop: Shop) -> None:
+    """One check runs at a time afterwards, but failures need not wait for the agents."""
     shop = ParallelShop(shop)
-    submissions = await shop.write_each("red", "b", "c", "d")
+    submissions = await shop.write_each("red")
     shop.results[TRIAL] = [CheckResult("passed", seconds=100)] * 2
-    shop.repository.checker.usual_s = 1
-    may_end = shop.require_together("t-1", "t-2", "a check that never runs")
-    async with shop.lander.running():
-        verdicts = await shop.enqueue(*submissions)
-        await eventually(lambda: shop.effect is OverlapEffect.SLOWDOWN)
-        may_end.set()
-        await asyncio.gather(*verdicts)
-    assert shop.new_files() == ["b", "c", "d"]
-    assert "t-4" not in shop.checks
+    checker = shop.repository.checker
+    checker.usual_s = 1
+    async with checker.agents.admit(lambda: None):
+        assert await shop.submit_for_kinds(*submissions) == ["check failed"]
+    assert (shop.effect, checker.limit) == (OverlapEffect.SLOWDOWN, 1)
 
 
 async def test_one_flaky_failure_does_not_decide_the_trial(shop: Shop) -> None:
