@@ -86,7 +86,7 @@ class LineComment(
     text: Annotated[str, Meta(min_length=1, max_length=LINE_COMMENT_TEXT_MAX, description="The comment")]
 
 
-class FailedRun(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class FailedRun(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
     """A CI job that has failed, or a command such as the check. All of its texts are untrusted."""
 
     command: Annotated[str, Meta(description="The command, or a hook's title. Empty for a CI job")] = ""

@@ -27,7 +27,7 @@ from claudebench.client.records.change import (
 from claudebench.errors import Conflict, Stale
 from claudebench.work.merge_queue.checker import CheckRequest, CheckRun
 from claudebench.work.merge_queue.overlaps import find_overlaps
-from claudebench.work.merge_queue.refs import LandingRefs
+from claudebench.work.merge_queue.refs import LandingRefs, MergedRevision
 from claudebench.work.merge_queue.replay import ReplayStep, top_of, with_message
 from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader, WorkBase
@@ -168,12 +168,16 @@ class LandingSeries(Series):
                 outcome = await self._repository.describe_missed_landing(view.changes[finding.id], check)
                 finding.details = outcome.details
                 finding.overlaps = overlaps[finding.id]
-        await self.refs.keep_merged(view.merged_commits)
+        await self.keep_merged(view.merged_commits)
         # An edited squash is only recognised as a whole, so record its merges and probable merges together.
         # If the host has deleted the branch, a second read would take the unrecorded ones for removed by hand.
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
         await self._remove(probable, view.findings)
         return await self.read()
+
+    async def keep_merged(self, commits: Sequence[SeriesCommit]) -> None:
+        """Keep commits that the target has received, whatever the user does to it afterwards."""
+        await self.refs.keep_merged(MergedRevision(commit.change_id, commit.revision, commit.id) for commit in commits)
 
     async def read_overlaps(self, view: SeriesView, commits: Sequence[SeriesCommit]) -> dict[str, list[str]]:
         """Return the `overlaps` of the changes to which the commits of a series belong, by change id."""

@@ -135,7 +135,8 @@ async def _compare_content(
         # A commit that undoes an unmerged one changes nothing on the target, but the series still needs it.
         is_needed = any(edit.opposite in unmerged_edits for edit in edits if edit.has_words)
         is_candidate = not is_needed and (index in similar.indexes or target.has_edits(edits))
-        if is_candidate and (copy := await target.find_copy(commit.parent, commit.id, edits)):
+        copy = await target.find_copy(commit.parent, commit.id, edits) if is_candidate else None
+        if copy:
             merged.add([commit], copy)
         elif index in similar.superseded or (index in similar.indexes and await target.conflicts_with(commit)):
             merged.probable.add(commit.id)
@@ -237,7 +238,8 @@ async def _find_merged_prefix(
 
     for length in reversed(lengths[-PREFIXES_MAX:]):
         tip = await _close_gaps(git, commits[:length])
-        if tip and (copy := await target.find_copy(commits[0].parent, tip, _net_edits(*patches[:length]))):
+        copy = await target.find_copy(commits[0].parent, tip, _net_edits(*patches[:length])) if tip else None
+        if copy:
             return commits[:length], copy
     return [], None
 

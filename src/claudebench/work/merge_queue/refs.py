@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
     from claudebench.base.machine.project import Project
     from claudebench.client.records.change import CheckResult
-    from claudebench.work.merge_queue.history import SeriesCommit
 
 POLL_S = 0.02
 STALE_LOCK_S = 10  # the age at which a ref's lock file counts as left by a killed git
@@ -120,6 +119,14 @@ class Tips(NamedTuple):
     landed: str
     target: str
     published: str
+
+
+class MergedRevision(NamedTuple):
+    """The commit of a change's revision that the target has received."""
+
+    change_id: str
+    revision: int
+    commit: str
 
 
 class LandingRefs:
@@ -278,9 +285,9 @@ class LandingRefs:
             await self._git.set_ref(f"refs/heads/{branch}", commit)
         return True
 
-    async def keep_merged(self, commits: Sequence[SeriesCommit]) -> None:
+    async def keep_merged(self, merged: Iterable[MergedRevision]) -> None:
         """Put merged commits under refs, so that a reset of the target loses nothing. The oldest refs are deleted."""
-        new_refs = {f"{MERGED_REFS}{commit.change_id}.{commit.revision}": commit.id for commit in commits}
+        new_refs = {f"{MERGED_REFS}{change_id}.{revision}": commit for change_id, revision, commit in merged}
         if not new_refs:
             return
         listing = await self._git.run("for-each-ref", "--sort=-committerdate", "--format=%(refname)", MERGED_REFS)

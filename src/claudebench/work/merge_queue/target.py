@@ -16,8 +16,8 @@ from msgspec import structs
 from claudebench.client.generated.types import ChangeRevision
 from claudebench.client.records.change import ChangeState
 from claudebench.errors import ClaudeBenchError, Conflict, join_names
-from claudebench.work.builds_on import BuildGraph
 from claudebench.work.git.command import Git, GitError
+from claudebench.work.merge_queue.builds_on import BuildGraph
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import top_of
@@ -165,7 +165,7 @@ class TargetMerger:
         failing = [removal for removal in checked.removals if removal.change.id in proposal.digests]
         result = MergeResult(list(changes.values()), checked.check, [*proposal.left_out, *failing], evictions=[])
         try:
-            await self._series.refs.keep_merged(checked.commits)
+            await self._series.keep_merged(checked.commits)
             if self._repository.project.remote:
                 await self._series.records.finish_merge(claims)
             rest = await self._series.rebuild_in_turn(await self._series.record_findings())

@@ -265,7 +265,9 @@ class SeriesReader:
         if any(commit.revision <= revisions.get(commit.change_id, 0) for commit in commits):
             # A commit on top of the merged original, as after `git commit -C`, is not that original.
             below = await read_merged_revisions(self._git, commits[0].parent)
-            commits = [as_duplicate(each) if each.revision == below.get(each.change_id) else each for each in commits]
+            commits = [
+                as_duplicate(commit) if commit.revision == below.get(commit.change_id) else commit for commit in commits
+            ]
         merged = await find_merged(self._git, commits, tips.target)
         self._facts = BranchFacts(tips, commits, content.is_linear, merged, revisions, kept={})
         return self._facts

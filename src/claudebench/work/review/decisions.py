@@ -22,11 +22,11 @@ from claudebench.client.records.pull_request import PullRequestRecord, is_pull_s
 from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams, Stale
-from claudebench.work.builds_on import BuildGraph
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.links import PULL_REQUESTS_COMMAND
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue import target
+from claudebench.work.merge_queue.builds_on import BuildGraph
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import WORK_COMMAND, ReviewRemarks, is_taken_over

@@ -16,9 +16,9 @@ from claudebench.client.records.change import ChangeRecord, change_id_of
 from claudebench.client.typed_calls import as_async, prepare
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
-from claudebench.work.builds_on import BuildGraph
 from claudebench.work.forge.links import find_unattended
 from claudebench.work.git.command import GitError
+from claudebench.work.merge_queue.builds_on import BuildGraph
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import LOCAL_LANDED_REF

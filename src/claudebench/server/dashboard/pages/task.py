@@ -36,10 +36,10 @@ from claudebench.server.dashboard.conversation import (
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
-from claudebench.work.builds_on import BuildGraph, Dependants
 from claudebench.work.domains.backlog import explanation as explanation_commands
 from claudebench.work.domains.changes import changes as change_commands
 from claudebench.work.domains.changes.model import ChangeGetRequest
+from claudebench.work.merge_queue.builds_on import BuildGraph, Dependants
 from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, TaskFiles, read_metadata
 from claudebench.work.review.items import add_forge_records, read_item
 from claudebench.work.review.status import UNFINISHED, describe_obstacle

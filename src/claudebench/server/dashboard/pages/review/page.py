@@ -31,12 +31,12 @@ from claudebench.server.dashboard.pages.review.entries import (
     review_url,
 )
 from claudebench.server.dashboard.pages.task import as_client_task
-from claudebench.work.builds_on import BuildGraph, Dependants
 from claudebench.work.domains.backlog import explanation as explanation_commands
 from claudebench.work.domains.backlog import issues as issue_commands
 from claudebench.work.domains.changes import changes as change_commands
 from claudebench.work.domains.changes.model import ChangeListRequest
 from claudebench.work.forge.links import find_unattended
+from claudebench.work.merge_queue.builds_on import BuildGraph, Dependants
 from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_by_heading
 from claudebench.work.review.status import ChangeStatus
 
