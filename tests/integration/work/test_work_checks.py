@@ -85,8 +85,8 @@ async def test_a_slow_check_is_not_repeated_at_the_next_start(backlog: Backlog) 
     check = "echo >> ~/checks"
     counts = []
     for quick_s, recent_s in ((0, 3_600), (0, 3_600), (0, 0), (600, 3_600)):
-        backlog.constants["claudebench.work.merge_queue.checker.QUICK_CHECK_S"] = quick_s
-        backlog.constants["claudebench.work.merge_queue.checker.RECENT_PASS_S"] = recent_s
+        backlog.constants["claudebench.work.merge_queue.checking.checker.QUICK_CHECK_S"] = quick_s
+        backlog.constants["claudebench.work.merge_queue.checking.checker.RECENT_PASS_S"] = recent_s
         await backlog.work(check=check)
         counts.append((backlog.home / "checks").read_text().count("\n"))
 

@@ -25,7 +25,7 @@ from tests.support.memory_folder import memory_folder
 
 from claudebench.client.client import Client
 from claudebench.client.records.change import CheckResult
-from claudebench.work.merge_queue.checks import SeriesChecks
+from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.refs import LandingRefs
 from claudebench.work.merge_queue.view import SeriesReader
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.testing import Server
-    from claudebench.work.merge_queue.checker import CheckRequest
+    from claudebench.work.merge_queue.checking.checker import CheckRequest
     from claudebench.work.merge_queue.view import SeriesView
 
 OPERATIONS = 30  # in a run, besides those that interrupt a command

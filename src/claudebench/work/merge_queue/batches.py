@@ -4,7 +4,7 @@ A batch takes what is waiting, and never waits for more. Its size limit doubles 
 like the window of Zuul.
 
 The members of a failed batch leave the queue, which continues without them. Each is checked alone, side by side. For
-one that fails, `blame.py` finds the cause. Those that pass return as the next batch. A batch is split into halves
+one that fails, `FailedChange` finds the cause. Those that pass return as the next batch. A batch is split into halves
 instead if all its members pass alone, or if too few checks may run at once.
 """
 
@@ -24,8 +24,8 @@ from claudebench.errors import Stale
 from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.git.command import GitError
 from claudebench.work.git.merging.three_way import find_markers
-from claudebench.work.merge_queue.blame import FailedChange, FailureCause
-from claudebench.work.merge_queue.checker import CheckRequest
+from claudebench.work.merge_queue.checking.blame import FailedChange, FailureCause
+from claudebench.work.merge_queue.checking.checker import CheckRequest
 from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, SeriesBlocked
@@ -536,7 +536,7 @@ class BatchLander:
     ) -> None:
         """Send a revision that has failed alone back to its agent, or return it to the queue if it is not at fault."""
         failed = FailedChange(
-            self._repository,
+            self._repository.checker,
             self._series.checks,
             on_series=request,
             failure=failure,

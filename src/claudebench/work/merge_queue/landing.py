@@ -25,7 +25,7 @@ from claudebench.client.records.change import (
     CodeChange,
 )
 from claudebench.errors import Conflict, Stale
-from claudebench.work.merge_queue.checker import CheckRequest, CheckRun
+from claudebench.work.merge_queue.checking.checker import CheckRequest, CheckRun
 from claudebench.work.merge_queue.overlaps import find_overlaps
 from claudebench.work.merge_queue.refs import LandingRefs, MergedRevision
 from claudebench.work.merge_queue.replay import ReplayStep, top_of, with_message
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
-    from claudebench.work.merge_queue.checks import CheckedCommit
+    from claudebench.work.merge_queue.checking.checks import CheckedCommit
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.repository import Repository

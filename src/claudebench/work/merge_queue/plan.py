@@ -7,7 +7,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.client.records.change import ChangeState
-from claudebench.work.merge_queue.checker import CheckRequest
+from claudebench.work.merge_queue.checking.checker import CheckRequest
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import ReplayStep, top_of
 from claudebench.work.merge_queue.view import ChangeRemoval
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from claudebench.client.records.change import CheckResult
-    from claudebench.work.merge_queue.checks import SeriesChecks
+    from claudebench.work.merge_queue.checking.checks import SeriesChecks
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.screening.series import SeriesScreening

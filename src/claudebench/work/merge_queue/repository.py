@@ -14,7 +14,7 @@ from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.work.commit_message import join_messages, read_summary
 from claudebench.work.git.command import Git
 from claudebench.work.merge_queue.changes import describe_change
-from claudebench.work.merge_queue.checker import TreeChecker
+from claudebench.work.merge_queue.checking.checker import TreeChecker
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused, name_ref, name_state_dir, name_target

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from claudebench.work.leased_lock import hold_advisory_lock
-from claudebench.work.merge_queue.checks import SeriesChecks
+from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.commit_style import read_style
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.plan import RebuildPlanner
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from claudebench.client.generated.types import ChangeRevision
     from claudebench.client.records.change import ChangeAuthor, ChangeOutcome, ChangeRecord, CheckResult
     from claudebench.work.commit_message import CommitStyle
-    from claudebench.work.merge_queue.checker import CheckRequest
+    from claudebench.work.merge_queue.checking.checker import CheckRequest
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.refs import LandingRefs

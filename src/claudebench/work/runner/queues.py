@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import Forge
     from claudebench.work.forge.pulls.branches import PullRequestBranches
-    from claudebench.work.merge_queue.checks import CheckedCommit
+    from claudebench.work.merge_queue.checking.checks import CheckedCommit
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.series import Series
     from claudebench.work.progress import Emit

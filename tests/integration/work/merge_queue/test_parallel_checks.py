@@ -13,8 +13,8 @@ from tests.integration.work.merge_queue.landing_shop import Shop
 
 from claudebench.client.records.change import CheckResult
 from claudebench.testing import eventually
-from claudebench.work.merge_queue.checker import TRIAL, WAITS_FOR_AGENTS
-from claudebench.work.merge_queue.parallel_checks import OverlapEffect, limit_for_slowdown
+from claudebench.work.merge_queue.checking.checker import TRIAL, WAITS_FOR_AGENTS
+from claudebench.work.merge_queue.checking.parallel_checks import OverlapEffect, limit_for_slowdown
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.progress import ProgressEvent, ProgressKind
 

@@ -10,8 +10,8 @@ from claudebench.client.records.change import CheckResult
 from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, PULL_SERIES_PREFIX, PullRequestState
 from claudebench.errors import Stale
 from claudebench.work.forge.api.model import ForgeError
-from claudebench.work.merge_queue.checker import CheckRequest, CheckRun
-from claudebench.work.merge_queue.checks import SeriesChecks
+from claudebench.work.merge_queue.checking.checker import CheckRequest, CheckRun
+from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.history import read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries, TargetFails, decide_with_target, require_passing_target
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.work.forge.api.model import Forge
     from claudebench.work.git.command import Git
-    from claudebench.work.merge_queue.checks import CheckedCommit
+    from claudebench.work.merge_queue.checking.checks import CheckedCommit
     from claudebench.work.merge_queue.pull_branch.history import TrialMerge
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.progress import Emit

@@ -15,7 +15,7 @@ import msgspec
 from claudebench.client.records.change import ChangeState, CheckResult
 from claudebench.client.records.pull_request import PullRequestRecord, branch_of
 from claudebench.errors import Stale
-from claudebench.work.merge_queue.checker import CheckRequest
+from claudebench.work.merge_queue.checking.checker import CheckRequest
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.merged import find_merged
 from claudebench.work.merge_queue.plan import require_passing_target

@@ -17,9 +17,9 @@ from claudebench.base.machine.project import Project, load, load_sandbox_setting
 from claudebench.base.machine.repository import PROJECT_FILE
 from claudebench.client.records.pull_request import PULL_SERIES_PREFIX
 from claudebench.errors import SettingsError
-from claudebench.work.merge_queue.checks import CheckedCommit
+from claudebench.work.merge_queue.checking.checks import CheckedCommit
+from claudebench.work.merge_queue.checking.parallel_checks import CheckLimit, CheckLimits
 from claudebench.work.merge_queue.landing import LandingSeries
-from claudebench.work.merge_queue.parallel_checks import CheckLimit, CheckLimits
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
 from claudebench.work.merge_queue.refs import MergeQueuePaused

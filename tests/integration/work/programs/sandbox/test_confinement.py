@@ -20,8 +20,8 @@ from claudebench.base.machine.project import Project, remember_sandbox
 from claudebench.errors import SettingsError
 from claudebench.testing import eventually
 from claudebench.work.git.command import Git, GitError
-from claudebench.work.merge_queue.checker import CheckRequest
-from claudebench.work.merge_queue.checks import SeriesChecks
+from claudebench.work.merge_queue.checking.checker import CheckRequest
+from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.programs.sandbox import bubblewrap, caches, ports, user_paths

@@ -16,15 +16,15 @@ from weakref import WeakValueDictionary
 
 from claudebench.base.machine.project import load_sandbox_settings
 from claudebench.client.records.change import CheckResult
-from claudebench.work.merge_queue.check_slots import AgentGate, CheckSlots
-from claudebench.work.merge_queue.local_notes import LocalNotes
-from claudebench.work.merge_queue.parallel_checks import (
+from claudebench.work.merge_queue.checking.check_slots import AgentGate, CheckSlots
+from claudebench.work.merge_queue.checking.parallel_checks import (
     PARALLEL_CHECKS,
     CheckLimit,
     CheckLimits,
     OverlapEffect,
     limit_for_slowdown,
 )
+from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind

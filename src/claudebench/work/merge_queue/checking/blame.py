@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from claudebench.client.records.change import CheckResult
-    from claudebench.work.merge_queue.checker import CheckRequest
-    from claudebench.work.merge_queue.checks import SeriesChecks
-    from claudebench.work.merge_queue.repository import Repository
+    from claudebench.work.merge_queue.checking.checker import CheckRequest, TreeChecker
+    from claudebench.work.merge_queue.checking.checks import SeriesChecks
 
 
 class FailureCause(Enum):
@@ -40,7 +39,7 @@ class FailedChange:
 
     def __init__(
         self,
-        repository: Repository,
+        checker: TreeChecker,
         checks: SeriesChecks,
         *,
         on_series: CheckRequest,
@@ -48,7 +47,7 @@ class FailedChange:
         own_commit: str,
         base: CheckRequest,
     ) -> None:
-        self._checker = repository.checker
+        self._checker = checker
         self._checks = checks
         self._on_series = on_series
         self._own_commit = own_commit

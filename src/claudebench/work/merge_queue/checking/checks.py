@@ -16,7 +16,7 @@ from claudebench.work.model import fit
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from claudebench.work.merge_queue.checker import CheckRequest, CheckRun, TreeChecker
+    from claudebench.work.merge_queue.checking.checker import CheckRequest, CheckRun, TreeChecker
 
 TRIES = 2
 FLAKY_BYTES_MAX = 2_000

@@ -1,0 +1,1 @@
+"""Runs the check on commits, several at once where that works, and decides what a failure means."""
