@@ -24,11 +24,10 @@ SPLIT = """echo base > base; report split "Add the base" --parts '{"text": "page
 
 
 def clone_again(backlog: Backlog) -> None:
-    """Replace the repository with a clone that has only its target."""
+    """Replace the repository with a clone that has only its target. The old one's worktrees stay."""
     user = ("-c", "user.name=dev", "-c", "user.email=dev@example.com")
     git(backlog.home, "clone", "--no-local", "--single-branch", *user, "shop", "fresh")
     shutil.rmtree(backlog.shop)
-    shutil.rmtree(backlog.home / "shop.worktrees")
     (backlog.home / "fresh").rename(backlog.shop)
 
 
@@ -50,14 +49,14 @@ async def test_a_retry_restores_merges_after_a_reset(backlog: Backlog) -> None:
         await backlog.review("merge", "--yes")
     git(backlog.shop, "reset", "--hard", start)
     report = (await backlog.review()).err
-    assert "main no longer has what you merged of t-1 and t-2" in report
+    assert "main no longer has t-1 and t-2, which you merged." in report
     assert "claudebench task retry t-1" in report
     assert "no longer has" not in (await backlog.review()).err
     assert "no longer has" in (await backlog.review("t-1")).out
 
     await backlog.add("cat list > copy", dependsOn=["t-2"])
     await backlog.work()
-    assert "builds on t-2, which was merged, but is not on main" in await read_question(backlog, "t-3")
+    assert "t-2 was merged, but is not on main" in await read_question(backlog, "t-3")
     for task_id in ("t-2", "t-1"):
         await backlog.client.call("task.retry", id=task_id)
     await backlog.work("--agents", "3")
@@ -76,6 +75,36 @@ async def test_a_dependant_continues_after_an_amend(backlog: Backlog) -> None:
     await backlog.add("cat renamed > copy", dependsOn=["t-1"])
     await backlog.work()
     assert backlog.files == ["copy", "list", "renamed"]
+
+
+async def test_an_amend_is_reported_apart_from_a_reset(backlog: Backlog) -> None:
+    """A second amend is no news, but a reset that removes the amended commit is."""
+    await backlog.add("")
+    await backlog.work()
+    await backlog.review("merge", "--yes")
+    reports = []
+    for text in ("mine", "still mine", ""):
+        (backlog.shop / "t-1").write_text(text)
+        git(backlog.shop, *(("commit", "--all", "--amend", "--message=Mine") if text else ("reset", "--hard", "HEAD^")))
+        reports.append((await backlog.review()).err.partition(".")[0])
+    assert reports == [
+        "main has other commits in place of t-1, which you merged",
+        "",
+        "main no longer has t-1, which you merged",
+    ]
+
+
+async def test_a_dependant_continues_after_an_amend_and_a_fresh_clone(backlog: Backlog) -> None:
+    """The new clone has never had the merged commit, but its target has changed the same file since."""
+    await backlog.add("")
+    await backlog.work()
+    await backlog.review("merge", "--yes")
+    (backlog.shop / "t-1").write_text("mine")
+    git(backlog.shop, "commit", "--all", "--amend", "--message=Mine")
+    clone_again(backlog)
+    await backlog.add("", dependsOn=["t-1"])
+    await backlog.work()
+    assert backlog.landed == ["t-2"]
 
 
 async def test_a_retry_of_a_change_that_the_target_has(backlog: Backlog) -> None:
@@ -98,8 +127,9 @@ async def test_a_landing_that_went_with_its_clone(backlog: Backlog) -> None:
     for _ in range(2):
         await backlog.add("", dependsOn=["t-1"])
     await backlog.work()
-    assert "builds on t-1, which has landed in another clone" in await read_question(backlog, "t-2")
+    assert "t-1 has landed in another clone" in await read_question(backlog, "t-2")
     assert backlog.runs == ["t-1"]
+    assert "in another clone: t-1" in (await backlog.review("merge")).err
 
     await backlog.decide("task.answer", "t-2", text="Go on")
     await backlog.work()
@@ -119,7 +149,7 @@ async def test_a_merge_that_went_with_its_clone(backlog: Backlog) -> None:
     clone_again(backlog)
     await backlog.add("", dependsOn=["t-1"])
     await backlog.work()
-    assert "builds on t-1, which was merged, but is not on main" in await read_question(backlog, "t-2")
+    assert "t-1 was merged in another clone, but is not found on main" in await read_question(backlog, "t-2")
 
 
 async def test_a_part_builds_on_its_parent(backlog: Backlog, shared: Server) -> None:

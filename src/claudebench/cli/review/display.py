@@ -142,6 +142,10 @@ def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line
         name = "ID" if example.heading in HEALTHY_HEADINGS else example.id
         offered = [command.format(id=name) for command in example.commands]
         commands += [command for command in offered if command not in commands]
+    is_idle = all(item.task_status != "in_progress" for item in overview.tasks)
+    waiting = [item for item in overview.tasks if item.status in {ChangeStatus.SENT_BACK, ChangeStatus.NOT_FINISHED}]
+    if is_idle and any(item.task_status == "pending" and not item.is_for_pull_request for item in waiting):
+        commands.append("work")
     if not all(_has_row(item) for item in overview.tasks):
         commands.append("task list")
     option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"

@@ -86,7 +86,7 @@ def warn_of_drop(preview: DropPreview) -> Iterator[str]:
     pull_request = preview.pull_request
     if pull_request and pull_request.number and pull_request.task_id == preview.change.name:
         yield f"its pull request #{pull_request.number} would be closed"
-    yield from _describe_evictions(preview.evictions, is_preview=True)
+    yield from _describe_evictions(preview.evictions, is_preview=True, is_drop=True)
     for task in preview.dependents:
         yield f"{task.id} depends on it, and would wait for your decision: {shorten(task.text)}"
 
@@ -98,7 +98,7 @@ def describe_drop(drop: ReviewDrop) -> Iterator[str]:
     yield f"{drop.id} {outcome}{saved}"
     if drop.pull_request and drop.pull_request.number:
         yield f"The forge can still merge it until `{PULL_REQUESTS_COMMAND}` closes #{drop.pull_request.number}."
-    yield from _describe_evictions(drop.evictions)
+    yield from _describe_evictions(drop.evictions, is_drop=True)
     for task in drop.dependents:
         yield f"{task.id} depends on it, and waits for your decision: {shorten(task.text)}"
     if drop.problem:
@@ -144,9 +144,13 @@ def describe_merge(merge: ReviewMerge) -> Iterator[str]:
         yield merge.problem
 
 
-def _describe_evictions(evictions: list[AffectedChange], *, is_preview: bool = False) -> Iterator[str]:
+def _describe_evictions(
+    evictions: list[AffectedChange], *, is_preview: bool = False, is_drop: bool = False
+) -> Iterator[str]:
     for change in evictions:
-        reason = f"changes the same lines in {list_names(change.conflicts)}" if change.conflicts else change.reason
+        reason = change.reason
+        if is_drop and change.conflicts:  # after a merge, the conflict can also be with the user's own commits
+            reason = f"changes the same lines in {list_names(change.conflicts)}"
         if change.state is not ChangeState.EVICTED:
             outcome = "would be set aside" if is_preview else "is set aside"
         elif change.needs_answer:

@@ -32,6 +32,7 @@ from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review import decisions, overview
 from claudebench.work.review.lost_merges import report_lost_merges
 from claudebench.work.review.repository import find_change, open_saved_repository, read_reviewed_series
+from claudebench.work.review.status import ChangeStatus
 from claudebench.work.runner.project.sandbox_choice import SANDBOX_ON, require_sandbox
 
 if TYPE_CHECKING:
@@ -194,8 +195,11 @@ class TerminalReview:
             question = f"Merge {list_names(chosen)} into {series.repository.project.target}?"
             _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")
         self.carry_out_merge(series, preview)
-        if not chosen and any(item.is_for_pull_request for item in overview.list_items(self.client, series)):
+        items = [] if chosen else overview.list_items(self.client, series)
+        if any(item.is_for_pull_request for item in items):
             output.print_note("pull requests are merged on the forge; to list them, type: claudebench review")
+        if elsewhere := [item.id for item in items if item.status is ChangeStatus.ELSEWHERE]:
+            output.print_note(f"in another clone: {list_names(elsewhere)}; to see what to do, type: claudebench review")
 
     def carry_out_merge(self, series: ReviewedSeries, preview: decisions.MergePreview) -> None:
         announce_sandbox(series.repository, self.client.url)

@@ -106,6 +106,7 @@ class QueueEntry:
         paths: the files that it changes.
         held_by: the repair that it had to wait for when it was last tried.
         is_examined: whether it is out of the queue, because it is checked alone after a failure.
+        batchmates: the other members of its last batch that has failed and was split.
         flaky_output: the output of a failure that has not happened again.
     """
 
@@ -114,6 +115,8 @@ class QueueEntry:
     paths: set[str]
     held_by: RepairHold | None = None
     is_examined: bool = False
+    batchmates: list[QueueEntry] = field(default_factory=list)
+    has_landed: bool = False
     flaky_output: str = ""
     verdict: asyncio.Future[LandingVerdict] = field(default_factory=asyncio.Future)
 
@@ -296,21 +299,18 @@ class BatchLander:
         await self._try_to_publish(view, CheckedSeries(commits, check, plan.removals))
 
     async def _check_batch(self, commit: str, planned: PlannedBatch | None) -> CheckResult:
-        """Return the batch's result, and adapt the size limit to it."""
+        """Return the batch's result. If a full one passes, the next may be larger."""
         failure = await self._series.checks.find_failure(commit)  # as for a second half, once the first has landed
         if failure and (failure.timed_out or not planned or not planned.was_examined):
+            for entry in self._batch:
+                entry.batchmates = []  # these are the same files, so they have failed only once
             return failure
         await _report_stage(self._batch, TaskStage.CHECKING)
         names = list_names([entry.submission.task_id for entry in self._batch])
         request = CheckRequest(commit, names, abort_on=[entry.verdict for entry in self._batch])
         request.raise_if_aborted()  # a task was taken back, so this tree cannot land, even if it has passed before
         check = await self._series.checks.try_once(request)
-        if planned:
-            return check
-        if check.has_failed:
-            singles_max = SINGLES_PER_SLOT * await self._repository.checker.expect_limit()
-            self._size_limit = max(self._size_limit // 2, min(self._size_limit, singles_max))
-        elif len(self._batch) >= self._size_limit:
+        if not planned and not check.has_failed and len(self._batch) >= self._size_limit:
             self._size_limit = min(2 * self._size_limit, BATCH_MAX)
         return check
 
@@ -453,6 +453,7 @@ class BatchLander:
             )
         await self._series.publish(view, checked, revisions)
         for entry in self._batch:
+            entry.has_landed = True
             entry.answer(LandingVerdict("landed", checked.check))
 
     async def _rebuild_if_outdated(self, view: SeriesView) -> bool:
@@ -471,11 +472,20 @@ class BatchLander:
         """Begin to examine the members of the batch that has failed, or else split it."""
         if await self._rebuild_if_outdated(view):
             return
+        checker = self._repository.checker
+        if len(self._batch) > 1:
+            await checker.finish_trial()  # single checks cost more than halves if they cannot overlap
+        singles_max = SINGLES_PER_SLOT * await checker.expect_limit()
+        self._size_limit = max(self._size_limit // 2, min(self._size_limit, singles_max))
+        # This failure explains that of the batch before, so its other half is no more suspect than new changes.
+        self._planned = [planned for planned in self._planned if planned.was_examined]
         if len(self._batch) == 1:
             singles = {self._batch[0]: failed_commit}
         else:
             singles = await self._write_singles(view, plan)
         if not singles:
+            for entry in self._batch:
+                entry.batchmates = [other for other in self._batch if other is not entry]
             self._split_batch()
             return
         for entry in self._batch:
@@ -543,7 +553,16 @@ class BatchLander:
             own_commit=entry.submission.snapshot.commit,
             base=self._series.choose_base(view, entry.submission.task_id)._replace(abort_on=request.abort_on),
         )
-        cause, check = await failed.find_cause()
+        batchmates = entry.batchmates
+        entry.batchmates = []
+        has_failed_twice = False
+        if self._repository.checker.is_saturated:
+            # Checks that must run anyway go first. A pass shows that the base works, and if all its batchmates land,
+            # their batch was the entry's first failure. A later revision is worth a second try, to learn the cause.
+            await self._wait_for_batches(batchmates)
+            is_only_suspect = bool(batchmates) and all(other.has_landed for other in batchmates)
+            has_failed_twice = is_only_suspect and entry.commit.revision == 1
+        cause, check = await failed.find_cause(has_failed_twice=has_failed_twice)
         match cause:
             case FailureCause.CHANGE:
                 entry.answer(LandingVerdict("check failed", check))
@@ -555,6 +574,13 @@ class BatchLander:
             case FailureCause.BASE:
                 self._has_base_failed = True
                 await self._return_to_queue([entry])
+
+    async def _wait_for_batches(self, entries: Sequence[QueueEntry]) -> None:
+        """Wait until one more batch has been checked, if there is one, and until none of some entries is queued."""
+        if any(map(self._may_land, self._waiting)):
+            await self._batch_ended.wait()
+        while any(map(self._may_land, entries)):
+            await self._batch_ended.wait()
 
     async def _return_to_queue(self, entries: list[QueueEntry]) -> None:
         """Make examined entries the next batch, after those that are planned already."""

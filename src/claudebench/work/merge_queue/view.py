@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
+from datetime import datetime
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.client.records.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
+from claudebench.client.records.change import ChangeOutcome, ChangeRecord, ChangeState, CodeChange, saved_branch_name
 from claudebench.work.git.commit_log import read_log, read_paths
 from claudebench.work.merge_queue.history import (
     as_duplicate,
@@ -408,10 +409,21 @@ class SeriesReader:
                 merges.append(RecordedMerge(record.id, record.merged_into, commits))
         for change_id, loss in (await find_losses(self._git, merges, view.tips.target)).items():
             record = view.records[change_id]
-            # In a series of its own, a clone has seen each merge. Then the commit is unknown because it was rewritten.
-            is_unseen = loss is MergeLoss.UNSEEN and record.series != view.series.name
-            if is_unseen or loss is MergeLoss.UNDONE:
+            if loss is MergeLoss.UNDONE:
                 view.missing[record.name] = f"was merged, but is not on {self._refs.target_name}"
+            elif loss is MergeLoss.UNSEEN and not await self._may_be_rewritten(view, record):
+                view.missing[record.name] = f"was merged in another clone, but is not found on {self._refs.target_name}"
+
+    async def _may_be_rewritten(self, view: SeriesView, record: ChangeRecord) -> bool:
+        """Return whether the target may have an amended copy of a merge whose commits this clone has never had."""
+        if record.series == view.series.name:  # the merge has reached this very target
+            return True
+        details = await self._records.read_details(record.id) or CodeChange()
+        merged_at_s = int(datetime.fromisoformat(record.updated_at).timestamp())
+        options = (f"--max-age={merged_at_s}", f"--max-count={TARGET_COMMITS_MAX}")
+        newer = await read_log(self._git, [view.tips.target], *options)
+        changed_paths = await read_paths(self._git, [commit for commit in newer if commit.parent])
+        return any(file.path in changed_paths for file in details.files)
 
 
 def _without_forged(target_revisions: dict[str, int], records: dict[str, ChangeRecord]) -> dict[str, int]:

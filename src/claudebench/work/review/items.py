@@ -232,11 +232,13 @@ class CloneFacts(NamedTuple):
         is_unpushed: whether the local target has it, and the remote's does not. None leaves that to the record.
         is_elsewhere: whether it has landed in another clone.
         has_worktree: whether the task's worktree still exists, or None if that is unknown.
+        has_saved_branch: False if the clone lacks the branch on which the change is saved.
     """
 
     is_unpushed: bool | None = None
     is_elsewhere: bool = False
     has_worktree: bool | None = None
+    has_saved_branch: bool = True
 
 
 NO_CLONE = CloneFacts()
@@ -363,7 +365,7 @@ def _add_record(item: ReviewItem, record: ChangeRecord, clone: CloneFacts) -> No
     item.saved_branch = "" if item.is_for_pull_request else record.saved_branch
     item.notes += [
         *_describe_record(item, record),
-        *_describe_place(item, record),
+        *_describe_place(item, record, clone),
         *_describe_findings(item, record),
         *_describe_next_step(item, record),
     ]
@@ -388,7 +390,7 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield progress.get(item.task_status, "its task has ended, so no agent revises it")
 
 
-def _describe_place(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
+def _describe_place(item: ReviewItem, record: ChangeRecord, clone: CloneFacts) -> Iterator[str]:
     """Yield the notes on where a change's commits are."""
     if item.status is ChangeStatus.MERGED_ANYWAY:
         yield "you dropped it, but the target branch has it; another drop closes this report"
@@ -397,9 +399,11 @@ def _describe_place(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     if item.is_mergeable and item.heading is not ChangeStatus.LANDED:
         yield "its change has landed, and can be merged"
     if item.status is ChangeStatus.ELSEWHERE:
-        yield "this clone does not have its commits; merge it where it landed, or a retry does it again here"
-    if item.saved_branch:
+        yield "this clone does not have its commits; merge it where it landed, or retry to have an agent redo it here"
+    if item.saved_branch and clone.has_saved_branch:
         yield f"it is saved on {item.saved_branch}"
+    elif item.saved_branch:
+        yield f"this clone does not have {item.saved_branch}, on which it is saved"
 
 
 def _describe_findings(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from claudebench.work.merge_queue.history import read_merged_revisions
 from claudebench.work.merge_queue.local_notes import LocalNotes
-from claudebench.work.merge_queue.recorded_merges import RecordedMerge, find_losses
+from claudebench.work.merge_queue.recorded_merges import MergeLoss, RecordedMerge, find_losses
 from claudebench.work.merge_queue.refs import FORMER_TARGETS_REF
 from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from claudebench.client.records.change import ChangeRecord
     from claudebench.work.review.repository import ReviewedSeries
@@ -21,22 +23,52 @@ if TYPE_CHECKING:
 COMMANDS_SHOWN = 50
 
 
+class ReportedLoss(msgspec.Struct, frozen=True):
+    """A merged revision that review has reported. `target` is the tip that had its replacement, or ''."""
+
+    revision: int
+    target: str
+
+
+class LostMerge(NamedTuple):
+    """A merge that the target no longer shows, with its kept commits by revision."""
+
+    record: ChangeRecord
+    commits: dict[int, str]
+    loss: MergeLoss
+
+
 async def report_lost_merges(series: ReviewedSeries) -> list[str]:
     """Return the lines about the merges that the target has lost since the last call in this clone."""
     if os.environ.get("CLAUDEBENCH_TASK"):  # the reader is a worker's agent
         return []
-    reported = LocalNotes(series.repository.state_dir / "lost-merges", int)  # the revision, by change id
-    kept = await series.landing.refs.read_merged()
-    unreported = {change_id: commits for change_id, commits in kept.items() if reported.get(change_id) != max(commits)}
-    lost = await find_lost(series, unreported)
-    with suppress(OSError):  # the repository may be read-only
-        for record in lost:
-            reported.put(record.id, max(kept[record.id]))
-    return list(_describe(lost, kept, series.repository.project.target))
+    reports = LocalNotes(series.repository.state_dir / "lost-merges", ReportedLoss)  # by change id
+    watched = {}
+    replaced_in = {}
+    for change_id, commits in (await series.landing.refs.read_merged()).items():
+        earlier = reports.get(change_id)
+        if earlier and earlier.revision == max(commits):
+            if not earlier.target:
+                continue
+            replaced_in[change_id] = earlier.target
+        watched[change_id] = commits
+    news = []
+    for lost in await find_lost(series, watched, replaced_in):
+        is_rewritten = lost.loss is MergeLoss.REWRITTEN
+        with suppress(OSError):  # the repository may be read-only
+            reports.put(lost.record.id, ReportedLoss(max(lost.commits), series.latest_target if is_rewritten else ""))
+        if not is_rewritten or lost.record.id not in replaced_in:
+            news.append(lost)
+    return list(_describe(news, series.repository.project.target))
 
 
-async def find_lost(series: ReviewedSeries, kept: dict[str, dict[int, str]]) -> list[ChangeRecord]:
-    """Return the changes of which the target no longer has the kept commits, oldest task first."""
+async def find_lost(
+    series: ReviewedSeries, kept: Mapping[str, dict[int, str]], replaced_in: Mapping[str, str]
+) -> list[LostMerge]:
+    """Return the kept merges that the target no longer shows, oldest task first.
+
+    `replaced_in` has, by change id, a commit in whose history the user's own version is known to replace the merge.
+    """
     if not kept:
         return []
     git = series.repository.git
@@ -51,18 +83,21 @@ async def find_lost(series: ReviewedSeries, kept: dict[str, dict[int, str]]) -> 
         revision = max(commits)
         if record.restored_revision < revision:
             is_pushed = record.merged_revision >= revision
-            merged_into = record.merged_into if is_pushed else commits[revision]
+            merged_into = replaced_in.get(record.id) or (record.merged_into if is_pushed else commits[revision])
             merges.append(RecordedMerge(record.id, merged_into, list(commits.values())))
     losses = await find_losses(git, merges, series.latest_target)
-    return sorted((records[change_id] for change_id in losses), key=lambda record: (len(record.name), record.name))
+    found = [LostMerge(records[change_id], kept[change_id], loss) for change_id, loss in losses.items()]
+    return sorted(found, key=lambda lost: (len(lost.record.name), lost.record.name))
 
 
-def _describe(lost: list[ChangeRecord], kept: dict[str, dict[int, str]], target: str) -> Iterator[str]:
-    if not lost:
-        return
-    names = list_names([record.name for record in lost])
-    yield f"{target} no longer has what you merged of {names}. After an amend, you need not do anything."
-    for record in lost[:COMMANDS_SHOWN]:
-        commits = " ".join(kept[record.id].values())
-        command = f"claudebench task retry {record.task_id}" if record.task_id else f"git cherry-pick {commits}"
-        yield f"To restore {record.name} without an agent, type: {command}"
+def _describe(news: list[LostMerge], target: str) -> Iterator[str]:
+    if rewritten := [lost.record.name for lost in news if lost.loss is MergeLoss.REWRITTEN]:
+        names = list_names(rewritten)
+        yield f"{target} has other commits in place of {names}, which you merged. After an amend, that is all right."
+    if undone := [lost.record.name for lost in news if lost.loss is not MergeLoss.REWRITTEN]:
+        yield f"{target} no longer has {list_names(undone)}, which you merged."
+    for record, commits, _ in news[:COMMANDS_SHOWN]:
+        if record.task_id:
+            yield f"To have `claudebench work` restore {record.name}, type: claudebench task retry {record.name}"
+        else:
+            yield f"To restore {record.name}, type: git cherry-pick {' '.join(commits.values())}"

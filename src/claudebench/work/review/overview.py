@@ -117,9 +117,9 @@ async def _note_relations(series: ReviewedSeries, item: ReviewItem) -> None:
     if bases := graph.list_bases([item.id]):
         item.notes.append(f"it builds on {list_names(bases)}")
     kept = await series.landing.refs.read_merged()
-    if item.change_id in kept and await find_lost(series, {item.change_id: kept[item.change_id]}):
+    if item.change_id in kept and await find_lost(series, {item.change_id: kept[item.change_id]}, replaced_in={}):
         advice = f"; to restore it, type: claudebench task retry {item.id}" if item.task_status else ""
-        item.notes.append(f"your {series.repository.project.target} no longer has what you merged{advice}")
+        item.notes.append(f"your {series.repository.project.target} no longer has the commit that you merged{advice}")
 
 
 def list_items(client: Client, series: ReviewedSeries) -> list[ReviewItem]:
@@ -183,6 +183,7 @@ def _read_local_item(series: ReviewedSeries | None, change: NamedChange) -> Revi
         is_unpushed=is_unpushed,
         is_elsewhere=_is_elsewhere(series, change.record),
         has_worktree=has_worktree,
+        has_saved_branch=change.record.saved_branch in series.saved_branches,
     )
     item = read_item(change.task, change.record, clone)
     if clone.is_unpushed and item.status is not ChangeStatus.UNPUSHED:

@@ -42,6 +42,7 @@ class ReviewedSeries(NamedTuple):
     Args:
         unmerged: its changes, except those that are merged here but not pushed.
         latest_target: the target's tip. With a remote, that is the local target if it has unpushed commits.
+        saved_branches: the names of this clone's branches below `claudebench/`.
     """
 
     repository: Repository
@@ -49,6 +50,7 @@ class ReviewedSeries(NamedTuple):
     view: SeriesView
     unmerged: dict[str, SeriesChange]
     latest_target: str
+    saved_branches: frozenset[str]
 
     @property
     def changes(self) -> dict[str, SeriesChange]:
@@ -130,7 +132,8 @@ async def read_reviewed_series(repository: Repository, landing: LandingSeries) -
     except Conflict:  # the targets have diverged, which only prevents a merge
         local_view = await landing.read(strict=False, target=await landing.refs.read_local_target())
     unmerged = {change.id: change for change in local_view.changes.values() if change.id in view.changes}
-    return ReviewedSeries(repository, landing, view, unmerged, local_view.tips.target)
+    branches = await repository.git.run("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads/claudebench/")
+    return ReviewedSeries(repository, landing, view, unmerged, local_view.tips.target, frozenset(branches.split()))
 
 
 async def digest_from_git(repository: Repository, change: SeriesChange) -> str:

@@ -10,7 +10,7 @@ from claudebench.client.worker.job import AskUser
 from claudebench.work.git.commit_log import read_log
 from claudebench.work.merge_queue.history import SERIES_MAX, identify_commit
 from claudebench.work.merge_queue.overlaps import find_overlaps
-from claudebench.work.model import NAMES_SHOWN, read_result
+from claudebench.work.model import read_result
 from claudebench.work.programs.runner import TaskInterrupted
 
 if TYPE_CHECKING:
@@ -19,6 +19,11 @@ if TYPE_CHECKING:
     from claudebench.work.runner.attempt import CodingAttempt
 
 PREREQUISITES_MAX = 100
+MISSING_SHOWN = 20
+MISSING_WORK = (
+    "This task builds on work that is missing here. It continues by itself when you retry that work. "
+    "If the work is here after all, or is not needed, answer instead."
+)
 
 
 async def require_prerequisites(attempt: CodingAttempt) -> None:
@@ -36,12 +41,11 @@ async def require_prerequisites(attempt: CodingAttempt) -> None:
     if not missing:
         return
     await attempt.update_change(ChangeState.WORKING, missing=list(missing))
-    paragraphs = [
-        f"This task builds on {task_id}, which {reason}. To get it here, type: claudebench task retry {task_id}"
-        for task_id, reason in list(missing.items())[:NAMES_SHOWN]
+    shown_ids = sorted(missing, key=lambda task_id: (len(task_id), task_id))[:MISSING_SHOWN]
+    lines = [
+        f"{task_id} {missing[task_id]}. To get it, type: claudebench task retry {task_id}" for task_id in shown_ids
     ]
-    paragraphs.append("This task then continues by itself. To let it continue with the code as it is, answer instead.")
-    raise AskUser("\n".join(paragraphs), is_private=True)
+    raise AskUser("\n".join([MISSING_WORK, *lines]), is_private=True)
 
 
 async def _list_restored_bases(attempt: CodingAttempt) -> list[str]:

@@ -36,6 +36,12 @@ def find_former_path(git_dir: Path, path: Path) -> Path | None:
     return None if former.resolve() == path.resolve() else former
 
 
+def is_orphan(path: Path, git_dir: Path) -> bool:
+    """Return whether a folder is a worktree with the name of `git_dir`, and its repository was moved or deleted."""
+    recorded_git_dir = path / _read_pointer(path / ".git").removeprefix("gitdir: ")
+    return recorded_git_dir.name == git_dir.name and not recorded_git_dir.exists()
+
+
 async def follow_repository(files: WorktreeDirectory) -> None:
     """Bring a worktree next to its repository with all its files, and repair git's links."""
     former = find_former_path(files.git_dir, files.path)
@@ -62,10 +68,7 @@ async def report_new_path(server: AsyncCommands, former: Path, path: Path) -> No
 
 
 def _move(former: Path, files: WorktreeDirectory) -> None:
-    # The worktree of a repository that was only copied still has its own Git directory.
-    former_git_dir = former / _read_pointer(former / ".git").removeprefix("gitdir: ")
-    is_orphan = former_git_dir.name == files.git_dir.name and not former_git_dir.exists()
-    if not is_orphan or os.path.lexists(files.path):
+    if not is_orphan(former, files.git_dir) or os.path.lexists(files.path):
         return
     for source, destination in ((sandbox_folder(former), sandbox_folder(files.path)), (former, files.path)):
         if source.is_dir() and not destination.exists():

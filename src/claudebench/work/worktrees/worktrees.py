@@ -46,7 +46,7 @@ from claudebench.work.worktrees.directory import (
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.work.worktrees.leftovers import find_leftovers, trim
 from claudebench.work.worktrees.personal_instructions import remove_instructions, remove_moved_copies
-from claudebench.work.worktrees.relocation import find_former_path, follow_repository, report_new_path
+from claudebench.work.worktrees.relocation import find_former_path, follow_repository, is_orphan, report_new_path
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
@@ -721,6 +721,8 @@ class Worktrees:
                     yield None
                     return
                 if is_locked:
+                    if not branch and not record.base and is_orphan(path, git_dir_of(self.checkout, path)):
+                        await asyncio.to_thread(erase, path)  # without a branch, it has nobody's work
                     belongs_to_user = not record.base and await self._is_name_in_use(path, branch)
                     caches = self.sandbox_caches.in_use() if self.project.sandbox else nullcontext()
                     with reserve_port(record.port) as reservation, caches:

@@ -56,9 +56,11 @@ class FailedChange:
         self._has_timed_out = failure.timed_out
         self._blame = FailureBlame(FailureCause.CHANGE, failure)
         self._has_base_failed = False
+        self._needs_second_try = True
 
-    async def find_cause(self) -> FailureBlame:
-        """Run the checks that show the cause."""
+    async def find_cause(self, *, has_failed_twice: bool = False) -> FailureBlame:
+        """Run the checks that show the cause. With `has_failed_twice`, only the base needs one."""
+        self._needs_second_try = not has_failed_twice
         await self._checker.side_by_side(self._try_again, self._check_base)
         if self._blame.cause is not FailureCause.CHANCE and not self._has_base_failed:
             # No check runs here, unless the base has shown that the two may have disturbed each other.
@@ -70,6 +72,8 @@ class FailedChange:
         return self._blame
 
     async def _try_again(self) -> None:
+        if not self._needs_second_try:
+            return
         request = self._on_series
         cause = FailureCause.CHANGE
         has_newer_work = await self._checker.digest(self._own_commit) != await self._checker.digest(request.commit)

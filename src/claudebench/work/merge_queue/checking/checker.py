@@ -142,6 +142,11 @@ class TreeChecker:
         """Whether runs of the check are known to break each other."""
         return self.limits.read().effect is OverlapEffect.FAILURE
 
+    @property
+    def is_saturated(self) -> bool:
+        """Whether runs of the check slow each other down so much that only one may run."""
+        return self.limits.read() == CheckLimit(OverlapEffect.SLOWDOWN, checks=1)
+
     # Results
 
     async def digest(self, commit: str) -> str:
@@ -260,7 +265,7 @@ class TreeChecker:
     async def may_repeat_in_overlap(self) -> bool:
         """Return whether a failed check is worth repeating while agents or other checks run."""
         if not self._is_trying and self.agents.read_idle_mark() is None:  # a trial is quicker than most agents
-            await self._finish_trial()
+            await self.finish_trial()
         return self._is_trying or self.limits.read().trusts_overlap
 
     async def is_undisturbed(self, failure: CheckRun) -> bool:
@@ -269,7 +274,7 @@ class TreeChecker:
             return True
         if failure.result.timed_out and failure.running >= CROWDED:
             return False
-        await self._finish_trial()
+        await self.finish_trial()
         return self.limits.read().trusts_overlap
 
     async def wait_for_trial(self) -> None:
@@ -277,7 +282,8 @@ class TreeChecker:
         async with self._trial_lock:
             pass
 
-    async def _finish_trial(self) -> None:
+    async def finish_trial(self) -> None:
+        """Return once no trial runs or is due, unless none is possible."""
         await self.wait_for_trial()
         if commit := await self._find_trial_commit():
             await self._try_overlap(commit)
