@@ -112,11 +112,41 @@ async def test_a_retry_of_a_change_that_the_target_has(backlog: Backlog) -> None
     await backlog.add("")
     await backlog.work()
     await backlog.review("merge", "--yes")
+    await backlog.add("", dependsOn=["t-1"])
+    await backlog.work()
     await backlog.client.call("task.retry", id="t-1")
     await backlog.work()
+    assert (await backlog.change("t-2"))["state"] == "landed"
     assert await read_question(backlog, "t-1") == "There is nothing to restore: main has this change."
     await backlog.decide("task.answer", "t-1", accept=True)
-    assert ((await backlog.change("t-1"))["state"], backlog.runs) == ("merged", ["t-1"])
+    assert ((await backlog.change("t-1"))["state"], backlog.runs) == ("merged", ["t-1", "t-2"])
+
+
+async def test_a_rejection_after_a_reset_restores_the_work_first(backlog: Backlog) -> None:
+    """The agent revises its change, and does not write a correction of nothing."""
+    await backlog.add("if rejected; then cat library > page; else echo one > library; fi")
+    await backlog.work()
+    await backlog.review("merge", "--yes")
+    git(backlog.shop, "reset", "--hard", "HEAD^")
+    await backlog.reject("t-1")
+    await backlog.work()
+    assert (backlog.read("page"), backlog.files) == ("one", ["library", "list", "page"])
+
+
+async def test_a_retry_restores_only_the_revision_that_is_gone(backlog: Backlog) -> None:
+    """The first revision was amended, and stays as the user has left it."""
+    await backlog.add("if rejected; then echo two > page; else echo one > original; fi")
+    await backlog.work()
+    await backlog.review("merge", "--yes")
+    git(backlog.shop, "mv", "original", "renamed")
+    git(backlog.shop, "commit", "--amend", "--no-edit")
+    await backlog.reject("t-1")
+    await backlog.work()
+    await backlog.review("merge", "--yes")
+    git(backlog.shop, "reset", "--hard", "HEAD^")
+    await backlog.client.call("task.retry", id="t-1")
+    await backlog.work()
+    assert backlog.files == ["list", "page", "renamed"]
 
 
 async def test_a_landing_that_went_with_its_clone(backlog: Backlog) -> None:

@@ -67,3 +67,12 @@ async def test_a_copy_takes_nothing(backlog: Backlog) -> None:
     backlog.shop = original
     assert (await backlog.review("merge", "--yes")).code == 0
     assert (original / "a").exists()
+
+
+async def test_a_link_in_the_former_place(backlog: Backlog) -> None:
+    """The folder has moved all the same, so its settings and its worktree follow."""
+    worktree = await _leave_work(backlog)
+    link = backlog.shop
+    backlog.shop = link.rename(backlog.home / "store")
+    link.symlink_to(backlog.shop)
+    assert str(backlog.home / "store.worktrees" / worktree.name) in (await backlog.review()).out

@@ -412,6 +412,26 @@ async def test_a_cancelled_part_does_not_block_its_parent(ledger: Ledger, change
     assert await changes.claim_all() == [parent]
 
 
+async def test_a_retried_part_is_awaited_again(ledger: Ledger, changes: ChangeLedger) -> None:
+    """Its parent does not finish before it, even after the answer."""
+    parent = await changes.queued()
+    first, second = await changes.split(parent)
+    await ledger.cancel(first)
+    await ledger.retry(first)
+    await changes.answer(parent, text="Go on")
+    await ledger.complete(second, WORKER)
+    assert await changes.claim_all() == [first]
+
+
+async def test_a_cancelled_restoration_leaves_the_change_merged(ledger: Ledger, changes: ChangeLedger) -> None:
+    """The change does not stay open for a task that will never land it."""
+    n = await changes.landed()
+    await changes.report(n, "merged")
+    await ledger.retry(n)
+    await ledger.cancel(n)
+    assert (await changes.get(n)).state == "merged"
+
+
 async def test_unaccepted_merge_is_reported(ledger: Ledger, changes: ChangeLedger) -> None:
     """Rejected or dropped work on the target keeps its state, and a dropped change is listed until a second drop."""
     rejected = await changes.landed()

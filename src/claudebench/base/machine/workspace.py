@@ -343,7 +343,13 @@ def _find_move(repository: FoundRepository, names: SavedWorkspaceNames) -> Known
     known = names.clones.get(clone_id)
     if not known or known.git_directory == repository.git_directory:
         return None
-    return None if read_clone_id(known.git_directory) == clone_id else known
+    return None if _read_id_at(known) == clone_id else known
+
+
+def _read_id_at(known: KnownClone) -> str:
+    """Return the id of the clone that is now at a recorded place, or ''. A link to another place does not count."""
+    is_link = os.path.realpath(known.git_directory) != known.git_directory
+    return "" if is_link else read_clone_id(known.git_directory)
 
 
 def _follow_move(repository: FoundRepository, names: SavedWorkspaceNames) -> None:
@@ -353,7 +359,7 @@ def _follow_move(repository: FoundRepository, names: SavedWorkspaceNames) -> Non
         return
     former_id = repository._replace(identity=known.path).id
     directory_id = repository.without_origin.id
-    successor = names.clones.get(read_clone_id(known.git_directory))
+    successor = names.clones.get(_read_id_at(known))
     if successor and successor.git_directory != known.git_directory:  # it has moved too, and has not been used there
         successor = None
     if not successor:

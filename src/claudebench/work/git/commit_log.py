@@ -169,8 +169,3 @@ def _parse_patch(text: str) -> Patch:
             elif line.startswith("\\"):  # the line before it has no line break
                 lines[-1] += "\n\n"
     return patch
-
-
-def creates_file(lines: list[str]) -> bool:
-    """Return whether a file's lines in a patch create that file."""
-    return bool(lines) and re.fullmatch(r"\+file \d+\n", lines[0]) is not None

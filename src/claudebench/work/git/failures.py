@@ -92,6 +92,6 @@ def _advise_on_filters(error: GitError, directory: Path) -> str:
     settings = run_git(directory, "config", "--get-regexp", r"^filter\..*\.(clean|smudge|process)$")
     for setting in os.fsdecode(settings.stdout).splitlines():
         key, _, command = setting.partition(" ")
-        if command and command in error.output:
+        if f"'{command}'" in error.output or f"{command}: " in error.output:  # as git and the shell quote it
             return f"Make the Git filter `{command}` work ({key}); its program may not be installed."
     return ""

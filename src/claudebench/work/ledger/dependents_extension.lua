@@ -1,5 +1,5 @@
 -- dependents_extension: brings a merged change back for a retry, and keeps a cancelled part from blocking its parent.
--- uses  task reopening changes change_tasks pull_requests unlanded_work
+-- uses  task reopening split_tasks changes change_tasks pull_requests unlanded_work
 -- KEYS  task waits stuck
 --
 -- It replaces core/ledger/dependents_extension.lua.
@@ -36,7 +36,17 @@ local function reopen_with_work(t)
   return true
 end
 
+-- Makes a split task wait again for a part that it was going to finish without.
+local function rejoin_parent(part)
+  local parent = part.options.depth and load_task(part.options.parent)
+  if not parent or finished(parent) or parent.owner ~= '' then return end
+  if not parent.options.split_epoch or parent.options.precedes_parts then return end
+  reverse_dependency(part, parent)
+  wait_again(parent, part.n)
+end
+
 local function after_retry(t)
+  rejoin_parent(t)
   if not change_of(t) then return end
   for _, dependent in ipairs(unfinished_dependents(t)) do
     if asks_for(dependent, t) then
@@ -46,7 +56,7 @@ local function after_retry(t)
   end
 end
 
-local function before_giving_up(part)
+local function leave_parent(part)
   local parent = part.options.depth and part.status ~= 'completed' and load_task(part.options.parent)
   if not parent or finished(parent) then return end
   local is_awaited = redis.call('SISMEMBER', k_waits(part.n), parent.n) == 1
@@ -54,4 +64,10 @@ local function before_giving_up(part)
   add_question(parent, string.format('Its part t-%d was cancelled. ' ..
     'Answer to let this task finish without that part, or cancel it too.', part.n))
   remove_dependency(parent, part.n)
+end
+
+local function before_giving_up(t)
+  local c = change_of(t)
+  if c and is_being_restored(c) and c.state ~= 'dropped' then keep_as_it_is(c) end
+  leave_parent(t)
 end

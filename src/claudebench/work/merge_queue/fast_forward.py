@@ -26,6 +26,7 @@ from claudebench.work.model import list_names
 MERGE = ("merge", "--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore")
 SUBMODULE = "160000"  # git's file mode for a submodule, whose folder a merge does not enter
 INDEX_LOCKED_WITHIN_S = 10  # of the start of a merge
+COMPARED_BYTES_MAX = 50_000_000
 ABSENT = ""
 
 
@@ -76,7 +77,7 @@ class FastForward:
             journal = None
         if journal and os.path.isdir(journal.checkout):  # noqa: PTH112, ASYNC240
             await self._remove_index_lock(Path(journal.checkout))
-            await self._undo(journal, may_be_edited=True)
+            await self._undo(journal)
         erase(self._backups)
 
     async def _merge(self, checkout: Path, old: str, new: str) -> None:
@@ -92,7 +93,7 @@ class FastForward:
         except GitError as error:
             if error.was_killed:
                 await self._remove_index_lock(checkout)
-            await self._undo(journal, may_be_edited=False)
+            await self._undo(journal)
             erase(self._backups)
             if await git.resolve("HEAD") == new:  # only a later step of git has failed
                 return
@@ -124,16 +125,15 @@ class FastForward:
         self._journal_file.write_text(json.dumps(msgspec.to_builtins(journal)))  # `json` accepts any path
         return journal
 
-    async def _undo(self, journal: MergeJournal, *, may_be_edited: bool) -> None:
+    async def _undo(self, journal: MergeJournal) -> None:
         """Restore the files and index entries that git has changed. What the user has done since then stays."""
         checkout = Path(journal.checkout)
         git = self._open(checkout)
         if await git.resolve("HEAD") != journal.old:  # the merge was finished, or the user has continued from there
             return
         changed = [path for path, stamp in journal.stamps.items() if _stamp(checkout, path) != stamp]
-        if may_be_edited:
-            changed = [path for path in changed if await _is_from_merge(git, journal.new, path)]
-        await asyncio.to_thread(self._restore_files, journal, set(changed))
+        written = {path for path in changed if await _is_from_merge(git, journal.new, path)}
+        await asyncio.to_thread(self._restore_files, journal, written)
 
         # Git writes the index after the files, and before it moves the branch.
         differing = await _list_staged(git, journal.new)
@@ -175,15 +175,24 @@ async def _list_staged(git: Git, commit: str) -> set[str]:
 
 
 async def _is_from_merge(git: Git, commit: str, path: str) -> bool:
-    """Return whether a path is missing, empty, or as a commit has it. Replacing it then loses nothing."""
+    """Return whether a path is missing, or has all or the start of a commit's file. Replacing it then loses nothing."""
     file = git.directory / path
     if _stamp(git.directory, path) == ABSENT or not file.lstat().st_size:
         return True
+    expected = await git.resolve(f"{commit}:{path}")
     if file.is_symlink():
-        blob = await git.run("hash-object", "--stdin", stdin=os.fsencode(file.readlink()))
-    else:
-        blob = await git.run("hash-object", "--", path)
-    return blob == await git.resolve(f"{commit}:{path}")
+        return expected == await git.run("hash-object", "--stdin", stdin=os.fsencode(file.readlink()))
+    with suppress(GitError):  # the file's filter fails
+        if expected == await git.run("hash-object", "--", path):
+            return True
+    # A full disk leaves the start of a file.
+    if not expected or file.stat().st_size >= int(await git.run("cat-file", "-s", expected)):
+        return False
+    start = (
+        os.fsencode(await git.read_blob(expected, COMPARED_BYTES_MAX)) + b"\n"
+    )  # the output lacks its last line break
+    with file.open("rb") as content:
+        return start.startswith(content.read(COMPARED_BYTES_MAX))
 
 
 async def _list_obstacles(git: Git, entries: list[ChangedEntry], staged: set[str]) -> list[str]:

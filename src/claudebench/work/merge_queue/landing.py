@@ -106,7 +106,7 @@ class LandingSeries(Series):
 
     def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:
         """Return the tip of the series."""
-        return CheckRequest(view.tips.landed or view.tips.target, f"the landed work without {task_id}")
+        return CheckRequest(view.tips.landed or view.tips.target, f"the landed work without {task_id}", is_base=True)
 
     async def handle_failed_base(self, view: SeriesView) -> None:
         """Rebuild the series, which evicts the change that fails now, or finds that the target fails."""

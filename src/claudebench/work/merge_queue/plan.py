@@ -181,7 +181,7 @@ async def decide_with_target(
 
     async def check_target() -> None:
         if result.has_failed:
-            await checks.decide_again(CheckRequest(target, repository.target_name), since_s=failed_at_s)
+            await checks.decide_again(CheckRequest(target, repository.target_name, is_base=True), since_s=failed_at_s)
 
     await repository.checker.side_by_side(try_again, check_target)
     # No check runs here, unless the target has shown that the two may have disturbed each other.
@@ -194,7 +194,7 @@ async def require_passing_target(
     """Return the check's pass on the target alone, or raise `TargetFails`."""
     name = repository.target_name
     decide = checks.decide if trusts_earlier_pass else checks.decide_again
-    result = await decide(CheckRequest(target, name))
+    result = await decide(CheckRequest(target, name, is_base=True))
     if result.has_failed:
         step = "check" if result.command == checks.command else "setup"
         raise TargetFails(

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 
 class RecordedMerge(NamedTuple):
-    """A merged change, a target commit that had it, and its own commits, oldest first."""
+    """A name for a merge, a target commit that had it, and its own commits, oldest first."""
 
-    change_id: str
+    key: str
     merged_into: str
     commits: list[str]
 
@@ -35,7 +35,7 @@ class MergeLoss(Enum):
 
 
 async def find_losses(git: Git, merges: Sequence[RecordedMerge], target: str) -> dict[str, MergeLoss]:
-    """Return the merges of which the target has neither the commit nor the content, by change id."""
+    """Return the merges of which the target has neither the commit nor the content, by key."""
     merges = [merge for merge in merges if COMMIT_ID.fullmatch(merge.merged_into)]
     if not merges:
         return {}
@@ -44,7 +44,7 @@ async def find_losses(git: Git, merges: Sequence[RecordedMerge], target: str) ->
     abandoned_ids = set((await git.run("rev-list", "--stdin", "--", stdin=requests)).split())
     known = [merge for merge, known_id in zip(merges, known_ids, strict=True) if known_id]
     abandoned = [merge for merge in known if merge.merged_into in abandoned_ids]
-    losses = {merge.change_id: MergeLoss.UNSEEN for merge in merges if merge not in known}
+    losses = {merge.key: MergeLoss.UNSEEN for merge in merges if merge not in known}
 
     # They are compared together, because a later change may have rewritten the lines of an earlier one.
     commits = await read_commits(git, [commit for merge in abandoned for commit in merge.commits], in_order=True)
@@ -52,7 +52,7 @@ async def find_losses(git: Git, merges: Sequence[RecordedMerge], target: str) ->
     for merge in abandoned:
         if not merge.commits or not copied_ids.issuperset(merge.commits):
             is_replaced = await _is_replaced(git, merge, target)
-            losses[merge.change_id] = MergeLoss.REWRITTEN if is_replaced else MergeLoss.UNDONE
+            losses[merge.key] = MergeLoss.REWRITTEN if is_replaced else MergeLoss.UNDONE
     return losses
 
 
@@ -62,6 +62,9 @@ async def _is_replaced(git: Git, merge: RecordedMerge, target: str) -> bool:
     commits = await read_commits(git, merge.commits)
     if not newer or not commits:
         return bool(newer)
-    if any(commit.author == successor.author for commit in commits for successor in newer):
+    # The commits of one batch share their author and date, so each of them needs a successor.
+    author = commits[-1].author
+    abandoned = await read_log(git, [merge.merged_into, f"^{target}"], f"--max-count={TARGET_COMMITS_MAX}")
+    if 0 < sum(commit.author == author for commit in abandoned) <= sum(commit.author == author for commit in newer):
         return True
     return not (await read_paths(git, commits)).isdisjoint(await read_paths(git, newer))

@@ -16,8 +16,9 @@ from msgspec.structs import replace
 from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.commit_style import read_style
-from claudebench.work.merge_queue.history import read_commits
+from claudebench.work.merge_queue.history import read_commits, read_merged_revisions
 from claudebench.work.merge_queue.plan import RebuildPlanner
+from claudebench.work.merge_queue.recorded_merges import MergeLoss, RecordedMerge, find_losses
 from claudebench.work.merge_queue.records import ChangeRecords
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.screening.series import SeriesScreening
@@ -159,17 +160,22 @@ class Series(ABC):
         """Return the commits of a change that has left the landing branch."""
         if change.saved_branch:
             await self.refs.fetch_saved(change.saved_branch)
-        if change.is_being_restored:
-            # `commits` lacks the revisions that were merged before the last one. The target may have lost them too.
-            git = self._repository.git
-            kept = (await self.refs.read_merged()).get(change.id, {}).values()
-            if lost := [commit for commit in kept if await git.is_ahead(commit, self.refs.target_ref)]:
-                return await read_commits(git, lost)
-        return await read_commits(self._repository.git, change.commits)
+        undone = await self._list_undone(change) if change.merged_revision >= change.landed_revision else []
+        return await read_commits(self._repository.git, undone or change.commits)
+
+    async def _list_undone(self, change: ChangeRecord) -> list[str]:
+        """Return a change's merged commits that nothing on the target replaces. They can be of several revisions."""
+        git = self._repository.git
+        target = await git.resolve(self.refs.target_ref)
+        named_revision = (await read_merged_revisions(git, target)).get(change.id, 0)
+        kept = (await self.refs.read_merged()).get(change.id, {})
+        commits = [commit for revision, commit in kept.items() if revision > named_revision]
+        losses = await find_losses(git, [RecordedMerge(commit, commit, [commit]) for commit in commits], target)
+        return [commit for commit in commits if losses.get(commit) is MergeLoss.UNDONE]
 
     async def delete_restored(self, change: ChangeRecord, worktree: Worktree) -> None:
-        """Delete the branch that kept a removed change, if the worktree that has just landed had its commits."""
-        if change.is_being_restored:
+        """Delete the branch or refs that kept a change, if the worktree that has just landed had its commits."""
+        if change.merged_revision >= change.landed_revision and worktree.files.record.restored:
             await self.refs.forget_merged(change.id)
         if change.saved_branch and worktree.has_restored(change.commits):
             await self.refs.delete_saved(change.saved_branch, change.commits[-1])

@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.git.commit_log import creates_file
-
 if TYPE_CHECKING:
     from claudebench.work.git.commit_log import Patch
 
@@ -22,25 +20,20 @@ class FileWord(NamedTuple):
 
 
 class PatchWords(NamedTuple):
-    """A patch without its layout: the words that it only adds, those that it only removes, and its files."""
+    """A patch without its layout: the words that it only adds, and those that it only removes."""
 
     added: set[FileWord]
     removed: set[FileWord]
-    files: set[str]
-    created_files: set[str]
 
     @classmethod
     def of(cls, patch: Patch) -> PatchWords:
         """Return the words of a patch."""
         new_words = _collect_words(patch, "+")
         old_words = _collect_words(patch, "-")
-        created_files = {file for file, lines in patch.items() if creates_file(lines)}
-        return cls(new_words - old_words, old_words - new_words, set(patch), created_files)
+        return cls(new_words - old_words, old_words - new_words)
 
     def resembles(self, other: PatchWords, without: set[FileWord]) -> bool:
-        """Return whether another patch adds nearly all these words apart from some, or creates the same files."""
-        if self.files and self.files == self.created_files <= other.created_files:
-            return True
+        """Return whether another patch adds nearly all these words, apart from some."""
         wanted = self.added - without
         return bool(self.added) and len(wanted & other.added) >= SHARE_MIN * len(wanted)
 

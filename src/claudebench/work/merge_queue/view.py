@@ -334,7 +334,7 @@ class SeriesReader:
         # A small difference may be a correction, which must not be lost. A rejected change has its agent already.
         may_ask = not known_revision and not merged and not record.awaits_revision
         if may_ask and facts.merged.has_copies(unmerged):
-            reason = f"is probably merged: {target_name} has nearly all its words, or its new files"
+            reason = f"is probably merged: {target_name} has nearly all its words"
             if is_corrected:
                 reason = f"is probably merged, but {target_name} may lack its correction"
             view.removals.append(ChangeRemoval(change, ChangeState.PROBABLY_MERGED, reason))
@@ -353,7 +353,7 @@ class SeriesReader:
         """
         first = change.commits[0]
         target_revision = facts.target_revisions.get(change.id, 0)
-        if not 0 < target_revision < change.revision:
+        if not change.record.restored_revision < target_revision < change.revision:  # a restoration corrects nothing
             return False
         if target_revision >= first.revision:
             return await self._has_merged_withdrawn_file(change, facts)
@@ -391,22 +391,21 @@ class SeriesReader:
 
     async def _find_missing(self, view: SeriesView, needed: list[ChangeRecord], facts: BranchFacts) -> None:
         """Add to the view those of the needed changes that have landed once, but that the series does not have."""
-        seen_ids = {*view.changes, *(finding.id for finding in view.findings)}
-        seen_ids.update(removal.change.id for removal in view.removals)
+        on_branch = {*view.changes, *(removal.change.id for removal in view.removals)}
         merges = []
         for record in needed:
             has_no_work = record.landed_revision <= record.dropped_revision
-            if record.id in seen_ids or has_no_work or record.state is ChangeState.PROBABLY_MERGED:
+            if record.id in on_branch or has_no_work or record.state is ChangeState.PROBABLY_MERGED:
                 continue
-            if record.is_being_restored:
-                view.missing[record.name] = "is being restored"
-            elif record.is_in_series:
+            merged_revision = view.find_merged_revision(record)
+            if record.is_in_series and merged_revision < record.landed_revision:
                 view.missing[record.name] = "has landed in another clone"
-            elif not record.merged_revision:
+            elif not merged_revision:
                 view.missing[record.name] = f"has left {LANDED}"
-            elif facts.target_revisions.get(record.id, 0) < record.merged_revision:
+            elif facts.target_revisions.get(record.id, 0) < merged_revision:
+                found = [finding.merged_into for finding in view.findings if finding.id == record.id]
                 commits = list(facts.kept.get(record.id, {}).values()) or record.commits
-                merges.append(RecordedMerge(record.id, record.merged_into, commits))
+                merges.append(RecordedMerge(record.id, found[0] if found else record.merged_into, commits))
         for change_id, loss in (await find_losses(self._git, merges, view.tips.target)).items():
             record = view.records[change_id]
             if loss is MergeLoss.UNDONE:

@@ -245,14 +245,10 @@ class DecisionPass:
             )
 
     async def _record_unpushed(self, series: ReviewedSeries) -> None:
-        """Record which changes the user has merged into the local target by hand, or has taken out again."""
+        """Record which changes the user has merged into the local target by hand."""
         records = [change.record for change in series.view.changes.values()]
         merged = [record for record in records if series.is_unpushed(record.id) and not record.is_unpushed]
         await self._landing.records.finish_merge(_to_claims(merged))
-        merged_here = [record for record in records if record.is_unpushed and record.merge_clone == self._clone]
-        undone = [record for record in merged_here if not series.is_unpushed(record.id)]
-        problem = f"The change was merged, but your {self._repository.project.target} no longer has it."
-        await self._landing.records.finish_merge(_to_claims(undone), problem)
 
 
 async def reword_or_explain(repository: Repository, landing: LandingSeries, change_id: str, wanted: NewMessage) -> None:

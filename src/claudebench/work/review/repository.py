@@ -131,6 +131,8 @@ async def read_reviewed_series(repository: Repository, landing: LandingSeries) -
         local_view = await TargetMerger(repository, landing).view_from_local_target(view)
     except Conflict:  # the targets have diverged, which only prevents a merge
         local_view = await landing.read(strict=False, target=await landing.refs.read_local_target())
+    with suppress(GitError, OSError):  # this needs no turn, so a merge by hand is final even during a check
+        await landing.keep_merged([*view.merged_commits, *local_view.merged_commits])
     unmerged = {change.id: change for change in local_view.changes.values() if change.id in view.changes}
     branches = await repository.git.run("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads/claudebench/")
     return ReviewedSeries(repository, landing, view, unmerged, local_view.tips.target, frozenset(branches.split()))

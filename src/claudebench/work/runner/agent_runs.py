@@ -277,7 +277,8 @@ async def _collect_feedback(attempt: CodingAttempt, worktree: Worktree, task: Ta
     """Return all that the next run must address, and lend it the whole logs."""
     state = worktree.state
     is_known = is_resumed and state.rejections == attempt.change.rejections
-    rejection = describe_rejection(task, attempt.change, is_known=is_known)
+    is_restored = bool(worktree.files.record.restored)
+    rejection = describe_rejection(task, attempt.change, is_known=is_known, is_restored=is_restored)
     return await lend_logs(state.feedback.followed_by(rejection), worktree.files, attempt.job.mask)
 
 

@@ -58,7 +58,9 @@ def _is_superseded(state: RoundState, change: ChangeRecord) -> bool:
 async def read_evicted(series: Series, worktree: Worktree, change: ChangeRecord) -> list[SeriesCommit]:
     """Return the change's commits if they have left the series, and belong into the worktree."""
     was_dropped = change.dropped_revision >= change.landed_revision
-    has_left = change.saved_branch or change.is_being_restored
+    has_left = bool(change.saved_branch) or change.is_being_restored
+    if not has_left and change.awaits_revision and not change.is_in_series:  # its merge may have been undone
+        has_left = bool(await series.find_missing([change.task_id]))
     if not has_left or was_dropped or worktree.has_restored(change.commits):
         return []
     commits = await series.read_removed(change)

@@ -90,10 +90,11 @@ def describe_refusal(push: CheckResult) -> Feedback:
     return Feedback(kind=FeedbackKind.PUSH_REFUSED, text=text, failures=[push.failed_run])
 
 
-def describe_rejection(task: Task, change: ChangeRecord, *, is_known: bool) -> Feedback:
+def describe_rejection(task: Task, change: ChangeRecord, *, is_known: bool, is_restored: bool = False) -> Feedback:
     """Return the feedback of a review or of CI that no revision has answered yet, if there is any.
 
-    `is_known` means that the conversation has read its failures and line comments.
+    `is_known` means that the conversation has read its failures and line comments. `is_restored` means that the
+    worktree has received the commits of a change that has left the series.
     """
     if not change.awaits_revision:
         return NO_FEEDBACK
@@ -101,7 +102,8 @@ def describe_rejection(task: Task, change: ChangeRecord, *, is_known: bool) -> F
     kind = FeedbackKind.REJECTED
     if failures:
         kind = FeedbackKind.CI_FAILED if failures[0].job else FeedbackKind.CHECK_FAILED
-    is_in_directory = change.commits and change.dropped_revision < change.landed_revision
+    has_work = change.commits and change.dropped_revision < change.landed_revision
+    is_in_directory = has_work and (is_restored or not change.saved_branch)
     rejections = [comment.text for comment in task.comments or () if comment.cause]
     return Feedback(
         kind=kind,

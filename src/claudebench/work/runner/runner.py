@@ -230,7 +230,7 @@ class MergeQueueRunner:
             emit=self._emit,
         )
         change = attempt.change
-        if change.is_done and series is self.queues.landing:
+        if series is self.queues.landing:
             await self._require_own_landing(change)
         if _needs_work(job, change):
             await self._work(attempt, base)
@@ -272,7 +272,7 @@ class MergeQueueRunner:
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree, base).run()
                 await attempt.reload_change()
-                if (earlier.saved_branch or earlier.is_being_restored) and attempt.change.is_done:
+                if earlier.landed_revision and attempt.change.is_done:
                     await attempt.series.delete_restored(earlier, worktree)
                 await self._clean_up(attempt, worktree)
         except (Exception, asyncio.CancelledError):

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.base.machine.files import read_small
+from claudebench.base.machine.files import erase, read_small
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -77,12 +77,12 @@ def remove_instructions(files: WorktreeDirectory) -> list[str]:
         copy = files.path / name
         if files.is_behind_link(name) or copy.is_symlink() or not copy.is_file():  # a link can lead to the original
             continue
+        if copy.parent.name == LOG_FOLDER:
+            erase(copy.parent)  # with whatever the agent has put there
+            continue
         if _digest(read_small(copy) or b"") != digest:
             edited.append(name)
         copy.unlink()
-        if copy.parent.name == LOG_FOLDER:
-            with suppress(OSError):  # it has further files
-                copy.parent.rmdir()
     files.save(lent_files={})
     return edited
 

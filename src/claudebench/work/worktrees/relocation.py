@@ -38,7 +38,7 @@ def find_former_path(git_dir: Path, path: Path) -> Path | None:
 
 def is_orphan(path: Path, git_dir: Path) -> bool:
     """Return whether a folder is a worktree with the name of `git_dir`, and its repository was moved or deleted."""
-    recorded_git_dir = path / _read_pointer(path / ".git").removeprefix("gitdir: ")
+    recorded_git_dir = _read_git_dir(path)
     return recorded_git_dir.name == git_dir.name and not recorded_git_dir.exists()
 
 
@@ -68,7 +68,9 @@ async def report_new_path(server: AsyncCommands, former: Path, path: Path) -> No
 
 
 def _move(former: Path, files: WorktreeDirectory) -> None:
-    if not is_orphan(former, files.git_dir) or os.path.lexists(files.path):
+    # The worktree of a repository that was only copied still has its own Git directory.
+    is_ours = is_orphan(former, files.git_dir) or _read_git_dir(former).resolve() == files.git_dir.resolve()
+    if not is_ours or os.path.lexists(files.path):
         return
     for source, destination in ((sandbox_folder(former), sandbox_folder(files.path)), (former, files.path)):
         if source.is_dir() and not destination.exists():
@@ -89,6 +91,10 @@ def _move_folder(source: Path, destination: Path) -> None:
         shutil.copytree(source, arriving, symlinks=True)
         arriving.rename(destination)
         shutil.rmtree(source, ignore_errors=True)
+
+
+def _read_git_dir(worktree: Path) -> Path:
+    return worktree / _read_pointer(worktree / ".git").removeprefix("gitdir: ")
 
 
 def _read_pointer(file: Path) -> str:

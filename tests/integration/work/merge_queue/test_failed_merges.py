@@ -104,3 +104,22 @@ async def test_a_kill_of_all_processes(shop: Shop) -> None:
     shop.git("checkout", "a.txt")
     assert _read_state(shop) == before
     await _require_repeatable(shop, old, new)
+
+
+async def test_edits_during_a_failing_merge_are_kept(shop: Shop) -> None:
+    """The user saves a file that git has written already, and one that it has not reached."""
+    old, new = _prepare(shop)
+    shop.git("config", "filter.store.smudge", "[ %f != m.bin ] && cat || { echo mine | tee -a a.txt > z; false; }")
+    with pytest.raises(Conflict):
+        await shop.landing.refs.move_local_target(old, new)
+    assert [(shop.path / name).read_text() for name in ("a.txt", "z", "c.bin")] == ["newmine\n", "mine\n", "old"]
+
+
+async def test_a_half_written_file_is_replaced(shop: Shop) -> None:
+    """A full disk leaves such a file."""
+    old, new = _prepare(shop)
+    before = _read_state(shop)
+    shop.git("config", "filter.store.smudge", "[ %f != m.bin ] && cat || { printf ne > a.txt; false; }")
+    with pytest.raises(Conflict):
+        await shop.landing.refs.move_local_target(old, new)
+    assert _read_state(shop) == before

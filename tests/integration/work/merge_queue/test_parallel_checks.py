@@ -13,8 +13,8 @@ from tests.integration.work.merge_queue.landing_shop import Shop
 
 from claudebench.client.records.change import CheckResult
 from claudebench.testing import eventually
-from claudebench.work.merge_queue.checking.checker import TRIAL, WAITS_FOR_AGENTS
-from claudebench.work.merge_queue.checking.parallel_checks import OverlapEffect, limit_for_slowdown
+from claudebench.work.merge_queue.checking.checker import TRIAL, WAITS_FOR_AGENTS, CheckRequest
+from claudebench.work.merge_queue.checking.parallel_checks import CheckLimit, OverlapEffect, limit_for_slowdown
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.progress import ProgressEvent, ProgressKind
 
@@ -221,7 +221,7 @@ async def test_a_slow_trial_lowers_the_limit(shop: Shop) -> None:
 async def test_one_flaky_failure_does_not_decide_the_trial(shop: Shop) -> None:
     """The two runs are repeated."""
     shop = ParallelShop(shop)
-    shop.results[TRIAL] = [CheckResult("failed")]
+    shop.results[TRIAL] = [CheckResult("failed", shop.project.check)]
     await shop.submit(*await shop.write_each("red"))
     assert (shop.checks.count(TRIAL), shop.effect) == (4, OverlapEffect.NONE)
 
@@ -243,9 +243,9 @@ async def test_a_pass_after_a_failure_in_an_overlap_repeats_the_trial(shop: Shop
     await shop.submit(*await shop.write_each("red"))
     shop.shares_database = True
     shop.require_together("t-2, second try", "the landed work without t-2")
-    shop.results["t-2"] = [CheckResult("failed")]
-    shop.results["t-2, second try"] = [CheckResult("failed")]
-    shop.results["the landed work without t-2"] = [CheckResult("failed")]
+    shop.results["t-2"] = [CheckResult("failed", shop.project.check)]
+    shop.results["t-2, second try"] = [CheckResult("failed", shop.project.check)]
+    shop.results["the landed work without t-2"] = [CheckResult("failed", shop.project.check)]
     await shop.submit(await shop.write("t-2", {"b": ""}))
     assert shop.effect is OverlapEffect.FAILURE
 
@@ -258,3 +258,33 @@ def test_checks_that_slow_each_other_down_get_a_lower_number(
 ) -> None:
     """The limit is the number of checks whose work was done in the time of one."""
     assert limit_for_slowdown(alone_s, together_s, running).checks == checks
+
+
+async def test_the_base_is_blamed_only_alone(shop: Shop) -> None:
+    """It fails twice beside an agent, although the user has stated that checks can overlap. Then it passes."""
+    shop = ParallelShop(shop, parallel_checks=4)
+    await shop.land("t-1", {"x": "x"})
+    commit_files(shop.path, {"c": "c"})
+    failure = CheckResult("failed", shop.project.check)
+    shop.results = {"main": [failure], "main, second try": [failure]}
+    request = CheckRequest(shop.git("rev-parse", "main"), "main", is_base=True)
+    async with shop.repository.checker.agents.admit(lambda: None):
+        decision = asyncio.create_task(shop.landing.checks.decide(request))
+        await eventually(lambda: any(WAITS_FOR_AGENTS in text for text in shop.announcements))
+    assert not (await decision).has_failed
+
+
+async def test_setups_that_break_each_other_blame_nobody(shop: Shop) -> None:
+    """A setup that fails beside another check is repeated alone."""
+    shop = ParallelShop(shop, parallel_checks=4)
+    submissions = await shop.write_each("a")
+    shop.require_together("t-1, second try", "the landed work without t-1")
+    shop.results = {name: [CheckResult("failed", "make setup")] for name in ("t-1", "t-1, second try")}
+    assert await shop.submit_for_kinds(*submissions) == ["landed"]
+
+
+async def test_a_busy_machine_runs_no_needless_check(shop: Shop) -> None:
+    """If the other member of a failed pair lands, that replaces both the second try and the check of the base."""
+    shop.repository.checker.limits.save(CheckLimit(OverlapEffect.SLOWDOWN, checks=1))
+    assert await shop.submit_for_kinds(*await shop.write_each("red", "b")) == ["check failed", "landed"]
+    assert shop.checks == ["t-1 and t-2", "t-1", "t-2"]

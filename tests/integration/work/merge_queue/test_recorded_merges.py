@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.repositories import commit_files, write_files
-from tests.integration.work.merge_queue.landing_shop import Crash, edited
+from tests.integration.work.merge_queue.landing_shop import Crash, edited, open_shop
 
 from claudebench.work.merge_queue import refs
 from claudebench.work.model import LANDED
+from claudebench.work.review.repository import read_reviewed_series
 
 if TYPE_CHECKING:
     from tests.integration.work.merge_queue.landing_shop import Shop, Team
@@ -152,3 +153,35 @@ async def test_a_commit_that_copies_a_merged_trailer(shop: Shop) -> None:
     await shop.merge("t-1")
     await shop.merge()
     assert shop.new_files("main") == ["fix", "x", "y"]
+
+
+async def test_a_merge_by_hand_is_final_once_review_has_seen_it(team: Team) -> None:
+    """That holds before it is pushed, and while another process has the series' turn."""
+    shop = team.one
+    shop.git("merge", await shop.land("t-1", {"x": "x"}))
+    async with (await open_shop(shop.path, shop.client, "origin")).landing.take_turn():
+        await read_reviewed_series(shop.repository, shop.landing)
+    amend(shop)
+    shop.git("push", "--quiet", "origin", "main")
+    assert shop.log(await shop.tip()) == ["amended"]
+
+
+async def test_a_dependant_is_not_merged_after_an_unpushed_reset(team: Team) -> None:
+    """The remote's series still has its base, but the local target does not."""
+    shop = team.one
+    await shop.land("t-1", {"x": "x"})
+    await shop.land("t-2", {"y": "y"}, depends_on=["t-1"])
+    await shop.merge("t-1")
+    shop.git("reset", "--hard", "origin/main")
+    commit_files(shop.path, {"c": "c"})
+    assert not (await shop.propose()).changes
+
+
+async def test_an_amended_batchmate_does_not_hide_a_reset(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both commits have the same author and date."""
+    monkeypatch.setenv("GIT_AUTHOR_DATE", "2026-01-01T00:00:00Z")
+    await shop.land_each("x", "y")
+    await shop.merge()
+    shop.git("reset", "--hard", "HEAD^")
+    amend(shop)
+    assert list(await shop.landing.find_missing(["t-1", "t-2"])) == ["t-2"]

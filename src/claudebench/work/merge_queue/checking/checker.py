@@ -56,12 +56,14 @@ class CheckRequest(NamedTuple):
     Args:
         abort_on: once one of these is done, the run raises `CheckAborted`, and no result is kept.
         may_wait: whether other checks go first.
+        is_base: whether it has no new work. Its failure stops the whole queue, so it counts only if it happens alone.
     """
 
     commit: str
     description: str
     abort_on: Collection[Future[Any]] = ()
     may_wait: bool = False
+    is_base: bool = False
 
     def raise_if_aborted(self) -> None:
         """Raise `CheckAborted` if nobody needs the result any more."""
@@ -268,11 +270,12 @@ class TreeChecker:
             await self.finish_trial()
         return self._is_trying or self.limits.read().trusts_overlap
 
-    async def is_undisturbed(self, failure: CheckRun) -> bool:
+    async def is_undisturbed(self, request: CheckRequest, failure: CheckRun) -> bool:
         """Return whether nothing that ran at the same time can explain a failure. This may need a trial."""
         if failure.was_alone:
             return True
-        if failure.result.timed_out and failure.running >= CROWDED:
+        has_setup_failed = failure.result.command != self.command  # a trial does not show whether setups can overlap
+        if request.is_base or has_setup_failed or (failure.result.timed_out and failure.running >= CROWDED):
             return False
         await self.finish_trial()
         return self.limits.read().trusts_overlap

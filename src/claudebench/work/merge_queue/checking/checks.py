@@ -69,7 +69,7 @@ class SeriesChecks:
             failures = await self._list_failures(request.commit)
             count = len(failures) + has_failed_elsewhere
             is_enough = bool(failures) and (count >= TRIES or failures[-1].result.timed_out)
-            if is_enough and await self._checker.is_undisturbed(failures[-1]):
+            if is_enough and await self._checker.is_undisturbed(request, failures[-1]):
                 return failures[-1].result
             is_alone = is_enough or (count > 0 and not await self._checker.may_repeat_in_overlap())
             result = await self._try_after(failures, request, is_alone=is_alone)

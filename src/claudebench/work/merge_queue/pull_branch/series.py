@@ -171,7 +171,7 @@ class PullSeries(Series):
     def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:  # noqa: ARG002
         """Return the target alone. A revision must also repair the rest of its branch."""
         assert isinstance(view, PullBranchView)
-        return CheckRequest(view.trial.target, self._repository.target_name)
+        return CheckRequest(view.trial.target, self._repository.target_name, is_base=True)
 
     async def handle_failed_base(self, view: SeriesView) -> None:
         """Raise `TargetFails`, unless the target has been repaired since."""
@@ -199,7 +199,7 @@ class PullSeries(Series):
         pull_request = await self._pull_requests.find(self.name)
         if not pull_request or not pull_request.previous:
             await super().delete_restored(change, worktree)
-        elif change.commits and worktree.files.record.restored:
+        elif change.saved_branch and change.commits and worktree.files.record.restored:
             await self.refs.delete_saved(branch_of(pull_request.previous), change.commits[-1])
 
     async def record_findings(self) -> PullBranchView:
