@@ -53,7 +53,8 @@ async def test_a_link_does_not_redirect_the_log(backlog: Backlog) -> None:
 
     assert await backlog.work() == 0
 
-    assert (backlog.received("t-1")["feedback"]["failures"][0]["logFile"], backlog.read("seen")) == ("", "")
+    assert "logFile" not in backlog.received("t-1")["feedback"]["failures"][0]
+    assert backlog.read("seen") == ""
 
 
 async def test_a_rejection_is_feedback_too(backlog: Backlog) -> None:

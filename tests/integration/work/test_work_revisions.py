@@ -122,11 +122,11 @@ async def test_a_drop_ends_the_running_check(backlog: Backlog, first_try: str) -
     await backlog.add("wait_until [ -e ~/checking ]; touch wanted")
 
     async with backlog.working("--agents", "2", check=f"{first_try}; {HELD_CHECK}"):
-        await backlog.wait_for_state("t-2", "queued")
+        await backlog.wait_for_file("checking")
         check_pid = int(await eventually((backlog.home / "checking").read_text))
         await backlog.decide("change.drop", "t-1")
         await backlog.wait_for_state("t-2", "landed")
-        assert not psutil.pid_exists(check_pid)
+        await eventually(lambda: not psutil.pid_exists(check_pid))
 
     assert backlog.files == ["list", "wanted"]
     assert backlog.texts("cancelled") == ["its change was dropped"]

@@ -41,6 +41,7 @@ OPERATIONS = 30  # in a run, besides those that interrupt a command
 CHECKED = {
     "batch", "conflict", "check failed", "overtaken", "evicted", "reject", "drop", "dashboard merge", "merged all",
     "squash", "edited squash", "branch deleted", "foreign commit", "push", "interruption", "kill",
+    "amend", "rebase", "reset", "clone again", "retry",
 }  # fmt: skip
 _read = SeriesReader.read
 _try_once = SeriesChecks.try_once
