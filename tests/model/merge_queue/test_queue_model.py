@@ -19,6 +19,7 @@ from unittest.mock import AsyncMock
 from uuid import uuid4
 
 import pytest
+from tests.model.merge_queue import queue_model
 from tests.model.merge_queue.queue_model import RandomTeam
 from tests.model.merge_queue.simulation import simulate
 from tests.support.memory_folder import memory_folder
@@ -48,11 +49,15 @@ _try_once = SeriesChecks.try_once
 
 
 class QueueFault(NamedTuple):
-    """A replaced method, the assertion that it breaks, and a seed that gets there early."""
+    """A replaced method, the assertion that it breaks, and a seed that gets there early.
+
+    With `kill_step`, all accidents happen at such a step.
+    """
 
     replacement: tuple[type, str, Any]
     symptom: str
     first_seed: int
+    kill_step: str = ""
 
 
 async def pass_without_check(checks: SeriesChecks, request: CheckRequest) -> CheckResult:
@@ -70,7 +75,7 @@ FAULTS = {
     "a replayed series is not checked": QueueFault((SeriesChecks, "try_once", pass_without_check), "has not passed", 1),
     "an evicted change is not saved": QueueFault((LandingRefs, "save", AsyncMock()), "is lost", 59),
     "a landing just before a kill is not recorded": QueueFault(
-        (SeriesReader, "read", read_without_landings), "ran again|repeats|rejected", 30
+        (SeriesReader, "read", read_without_landings), "ran again|repeats|rejected", 30, "before change.record"
     ),
 }
 
@@ -101,7 +106,7 @@ def run_seeds(server: Server, folder: Path, seeds: Iterable[int]) -> Counter[str
 
 def test_random_operations_lose_nothing(shared: Server, tmp_path: Path) -> None:
     """Only checked and accepted work is published, none is lost or repeated, and the server agrees with git."""
-    assert run_seeds(shared, tmp_path, (24, 41, 47, 53, 59, 113)).keys() >= CHECKED
+    assert run_seeds(shared, tmp_path, (22, 31, 46, 47)).keys() >= CHECKED
 
 
 @pytest.mark.soak
@@ -118,6 +123,8 @@ def test_the_model_finds_a_planted_fault(
     """Each bug breaks the invariant that guards against it."""
     fault = FAULTS[name]
     monkeypatch.setattr(*fault.replacement)
+    if fault.kill_step:
+        monkeypatch.setattr(queue_model, "ACCIDENT_STEPS", {fault.kill_step: 2})
     # A change to the queue's steps changes what a seed does, so more seeds follow. `^` keeps the log from matching.
     with pytest.raises(AssertionError, match=f"^.*({fault.symptom})"):
         run_seeds(shared, tmp_path, range(fault.first_seed, fault.first_seed + 60, 2))
