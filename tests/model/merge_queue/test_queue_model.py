@@ -75,7 +75,7 @@ FAULTS = {
     "a replayed series is not checked": QueueFault((SeriesChecks, "try_once", pass_without_check), "has not passed", 1),
     "an evicted change is not saved": QueueFault((LandingRefs, "save", AsyncMock()), "is lost", 59),
     "a landing just before a kill is not recorded": QueueFault(
-        (SeriesReader, "read", read_without_landings), "ran again|repeats|rejected", 30, "before change.record"
+        (SeriesReader, "read", read_without_landings), "ran again|repeats|rejected", 38, "before change.record"
     ),
 }
 
