@@ -285,6 +285,7 @@ async def test_setups_that_break_each_other_blame_nobody(shop: Shop) -> None:
 
 async def test_a_busy_machine_runs_no_needless_check(shop: Shop) -> None:
     """If the other member of a failed pair lands, that replaces both the second try and the check of the base."""
+    shop = ParallelShop(shop)
     shop.repository.checker.limits.save(CheckLimit(OverlapEffect.SLOWDOWN, checks=1))
     assert await shop.submit_for_kinds(*await shop.write_each("red", "b")) == ["check failed", "landed"]
     assert shop.checks == ["t-1 and t-2", "t-1", "t-2"]

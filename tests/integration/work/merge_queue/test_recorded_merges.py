@@ -183,5 +183,5 @@ async def test_an_amended_batchmate_does_not_hide_a_reset(shop: Shop, monkeypatc
     await shop.land_each("x", "y")
     await shop.merge()
     shop.git("reset", "--hard", "HEAD^")
-    amend(shop)
+    amend(shop, "edit")
     assert list(await shop.landing.find_missing(["t-1", "t-2"])) == ["t-2"]
