@@ -6,10 +6,14 @@ import random
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+import msgspec
 import pytest
-from tests.scripts.pull_ledger import URL, WORKER, PullLedger
+from tests.scripts.pull_ledger import HEAD, URL, WORKER, PullLedger
 
+from claudebench.core.store.keys import KEYS, prefix
+from claudebench.core.store.origin import Origin
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
+from claudebench.work.domains.changes.pull_requests import PullRequestDeliverRequest
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -281,3 +285,21 @@ async def test_random_steps_keep_the_invariants(ledger: Ledger, pulls: PullLedge
 
     found = await ledger.check()
     assert not [n for n in found.done if f"waits:{n}" in found.sets]
+
+
+async def test_a_colleagues_worker_delivers_failures_as_text(ledger: Ledger, pulls: PullLedger) -> None:
+    """A failed job has no command, and a failed command has no job. Both reach the task's comment."""
+    n = await pulls.opened()
+    key = prefix(ledger.workspace) + KEYS["pullrequests"].tail
+    series, packed = await ledger.connection.command("HRANDFIELD", key, 1, "WITHVALUES")
+    record = msgspec.msgpack.decode(packed) | {"member": "bob"}  # as if Bob's worker had opened it
+    await ledger.connection.command("HSET", key, series, msgspec.msgpack.encode(record))
+    feedback = {"kind": "ci", "keys": ["1"], "head": HEAD, "reason": "CI has failed"}
+    failures = [{"job": "test", "output": "1 failed"}, {"command": "make"}]
+    request = {"series": f"t-{n}", "feedback": feedback | {"failures": failures}}
+    bob = Origin(ledger.workspace, "", b'{"member":"bob"}', str(ledger.now_ms))
+
+    await pulls.store.deliver(bob, msgspec.convert(request, PullRequestDeliverRequest))
+
+    comments = (await ledger.get(n)).comments or []
+    assert any("Failed: test\n1 failed\n\nFailed: make" in comment.text for comment in comments)

@@ -37,7 +37,8 @@ local function describe_failures(failures)
   local text = ''
   for _, failure in ipairs(failures) do
     if #text > SURPLUS_BYTES_MAX then break end
-    text = text .. '\n\nFailed: ' .. failure.command .. failure.job .. '\n' .. failure.output
+    local name = failure.command or failure.job or '' -- empty fields are omitted
+    text = text .. '\n\nFailed: ' .. name .. '\n' .. (failure.output or '')
   end
   return text
 end
