@@ -1,6 +1,6 @@
 -- dependents_extension: what a higher layer does to the tasks that wait for a task. This default does nothing.
 --
--- Unlike those of task_extension, these functions can use the whole ledger.
+-- These functions can use the whole ledger, which the functions of task_extension cannot.
 
 -- May reopen a finished task for a retry, if its work or its parts need a certain order. Returns whether it has.
 local function reopen_with_work(t) return false end

@@ -113,7 +113,7 @@ async def read_patches(git: Git, commits: Sequence[LoggedCommit], paths: Collect
 async def read_hunks(git: Git, commits: Sequence[LoggedCommit]) -> list[dict[str, list[LineHunk]]]:
     """Return where each commit changes its files, by path. A file that is created, deleted or binary has no hunks.
 
-    The list can end early, like that of `read_patches`.
+    The list ends before the first commit whose patch does not fit into `PATCH_BYTES_MAX`.
     """
     texts = await _read_diffs(git, commits, "--histogram", "--no-prefix", "--")  # the algorithm of git's merges
     return [_parse_hunks(text) for text in texts]

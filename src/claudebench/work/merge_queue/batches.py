@@ -478,7 +478,7 @@ class BatchLander:
         singles_max = SINGLES_PER_SLOT * await checker.expect_limit()
         self._size_limit = max(self._size_limit // 2, min(self._size_limit, singles_max))
         if checker.is_saturated:
-            # This failure explains that of the batch before, so its other half is no more suspect than new changes.
+            # This half explains why the whole batch has failed, so the other half returns to the ordinary queue.
             self._planned = [planned for planned in self._planned if planned.was_examined]
         if len(self._batch) == 1:
             singles = {self._batch[0]: failed_commit}

@@ -94,7 +94,7 @@ class LandingSeries(Series):
         return WorkBase(top_of(view.tips.target, checked.commits))
 
     async def find_missing(self, task_ids: Collection[str]) -> dict[str, str]:
-        """Return those of some tasks whose changes the series lacks, as in `SeriesView.missing`."""
+        """Return the reason for each given task whose change the series lacks, by task id."""
         if not task_ids:
             return {}
         view = await self.read(needed=task_ids)

@@ -153,7 +153,7 @@ class Series(ABC):
         return checked
 
     async def find_missing(self, task_ids: Collection[str]) -> dict[str, str]:  # noqa: ARG002
-        """Return those of some tasks whose changes the series lacks. For pull requests, the server ensures none."""
+        """Return the reason for each given task whose change is missing. In a pull request, a task waits instead."""
         return {}
 
     async def read_removed(self, change: ChangeRecord) -> list[SeriesCommit]:

@@ -390,7 +390,7 @@ class SeriesReader:
                 view.removals.append(ChangeRemoval(remaining, state, f"was removed from {LANDED} by hand"))
 
     async def _find_missing(self, view: SeriesView, needed: list[ChangeRecord], facts: BranchFacts) -> None:
-        """Add to the view those of the needed changes that have landed once, but that the series does not have."""
+        """Fill `view.missing` with the needed changes that have landed before, and are not in the series now."""
         on_branch = {*view.changes, *(removal.change.id for removal in view.removals)}
         merges = []
         for record in needed:

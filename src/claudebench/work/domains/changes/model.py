@@ -93,7 +93,9 @@ class ChangeUpdateRequest(ChangeRequest):
     ] = None
     missing: Annotated[
         Annotated[list[TaskId], Meta(max_length=IDS_MAX)] | None,
-        Meta(description="Those of them that the series lacks. An answer lets the task continue without them"),
+        Meta(
+            description="The tasks in `dependsOn` that the series lacks. An answer lets the task continue without them"
+        ),
     ] = None
     reason: Annotated[str | None, Meta(description="Why it is in this state; a long text is shortened")] = None
     is_repair: Annotated[
