@@ -19,7 +19,7 @@ from claudebench.base.machine.workspace import change_names, find_workspace, nam
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, MutableMapping
+    from collections.abc import Iterator, MutableMapping, Sequence
     from pathlib import Path
 
 
@@ -29,6 +29,7 @@ class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     Args:
         sandbox: whether setup, agents, hooks and check run in a sandbox; None if the user has not been asked.
         sandbox_read: further paths that programs in the sandbox can read. Each is absolute, or starts with `~`.
+            A relative one names a file or folder of the checkout, and lets `.worktreeinclude` copy it.
         sandbox_write: further paths that they can read and write.
         sandbox_variables: the names of variables that they get although these hold secrets.
     """
@@ -108,6 +109,13 @@ def remember_sandbox(main_checkout: Path, *, is_on: bool) -> None:
     """Save whether a repository uses the sandbox. Raises `SettingsError`."""
     with _editing_table(main_checkout) as table:
         table["sandbox"] = is_on
+
+
+def remember_readable(main_checkout: Path, entries: Sequence[str]) -> None:
+    """Add entries to a repository's `sandbox_read`. Raises `SettingsError`."""
+    with _editing_file(main_checkout) as tables:
+        table = tables.setdefault(stored_path(str(main_checkout)), {})
+        table.setdefault("sandbox_read", []).extend(entries)
 
 
 def follow_move(main_checkout: Path) -> None:

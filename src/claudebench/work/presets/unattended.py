@@ -88,8 +88,10 @@ class AgentProgram(Program):
         with ExitStack() as run:
             try:
                 needs = module.find_needs(Path.home(), [*self.command, *self._preset.model_arguments(self.model)])
-                needs = replace(needs, settings=needs.settings | needs.find_local_settings(sandbox.checkouts[0]))
-                access = run.enter_context(provide_access(needs, sandbox.folder / "agent", conversations))
+                admission = sandbox.admission
+                local_settings = needs.find_local_settings(sandbox.checkouts[0], admission)
+                needs = replace(needs, settings=needs.settings | local_settings)
+                access = run.enter_context(provide_access(needs, sandbox.folder / "agent", conversations, admission))
             except ValueError as error:
                 raise CannotConfine(f"{self.name} cannot run in the sandbox: {error}") from None
             yield access

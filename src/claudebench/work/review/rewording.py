@@ -100,7 +100,7 @@ class ChangeRewording:
             return revision
         # The task's own worktree is gone, and its agent may need it again at any time.
         async with worktrees.scratch(revision.snapshot.commit) as files:
-            await files.set_up("", await worktrees.checkout.included_files(), task_files=[], on_output=lambda _: None)
+            await files.set_up("", await files.list_included(), task_files=[], on_output=lambda _: None)
             message_hooks = [hook for hook in await hooks.find(files.path) if hook.name == COMMIT_MSG]
             accepted = await hooks.run(message_hooks, files, revision, on_output=lambda _: None)
         return accepted.revision

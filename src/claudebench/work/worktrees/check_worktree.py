@@ -48,7 +48,7 @@ async def check_commit(
         CheckAborted: a future of `abort_on` was done before the check had ended. Only the check's command is aborted:
             the next check needs the setup too, and a cancelled step would leave a thread that changes its files.
     """
-    included = await files.checkout.included_files()
+    included = await files.list_included()
     digest = await files.setup_digest(commit, included)
     caches = BuildCaches(files)
     is_ready = False
@@ -93,7 +93,7 @@ async def try_setup(files: WorktreeDirectory, commit: str, on_output: Callable[[
     await files.delete()
     await files.move_to(commit, base=commit)
     try:
-        await files.set_up("", await files.checkout.included_files(), task_files=[], on_output=on_output)
+        await files.set_up("", await files.list_included(), task_files=[], on_output=on_output)
     except SetupFailed as error:
         return error.result
     return CheckResult("unchecked")

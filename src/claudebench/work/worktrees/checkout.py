@@ -15,7 +15,7 @@ from claudebench.base.machine.repository import find_repository
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import Git, GitError
 from claudebench.work.git.failures import explain_failure
-from claudebench.work.git.links import passes_committed_link
+from claudebench.work.programs.sandbox.admission import FileAdmission
 
 GIT_VERSION_MIN = (2, 38)  # for `merge-tree --write-tree`
 INCLUDE_FILE = ".worktreeinclude"
@@ -60,9 +60,10 @@ class Checkout(NamedTuple):
             return True
         return any(cache not in self.committed_caches for cache in CACHES.findall(name))
 
-    def is_redirected(self, path: Path) -> bool:
-        """Return whether a path leads through a committed link. The repository then chooses which file it names."""
-        return passes_committed_link(path, (self.top, self.main))
+    @property
+    def admission(self) -> FileAdmission:
+        """Decides which of its files a worktree without a sandbox gets."""
+        return FileAdmission((self.top, self.main))
 
     async def included_files(self) -> list[str]:
         """Return the ignored files that `.worktreeinclude` names."""

@@ -33,6 +33,7 @@ from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.failure_logs import FailureLogs
+from claudebench.work.worktrees.included_files import select_confirmed
 from claudebench.work.worktrees.private_settings import private_settings
 from claudebench.work.worktrees.python_overlay import PythonOverlay, plan_overlay
 from claudebench.work.worktrees.shared_files import relocate, unshare
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from claudebench.base.machine.project import Project
+    from claudebench.work.programs.sandbox.admission import FileAdmission
     from claudebench.work.programs.sandbox.policy import Mount
     from claudebench.work.worktrees.checkout import Checkout
 
@@ -232,6 +234,16 @@ class WorktreeDirectory:
     def has_switched_sandbox(self) -> bool:
         """Whether the sandbox was switched on or off since the worktree's packages were installed."""
         return self.record.is_sandboxed != bool(self.sandbox)
+
+    @property
+    def admission(self) -> FileAdmission:
+        """Decides which of the user's files are copied here."""
+        return self.sandbox.admission if self.sandbox else self.checkout.admission
+
+    async def list_included(self) -> list[str]:
+        """Return the files of `.worktreeinclude` that this worktree gets. A sandbox needs the user's confirmation."""
+        included = await self.checkout.included_files()
+        return select_confirmed(included, self.project, self.checkout) if self.sandbox else included
 
     def save(self, **fields: Any) -> None:
         """Change fields of the record, and replace its file atomically.
@@ -449,6 +461,8 @@ class WorktreeDirectory:
         possible_secrets = {path for path in included if not self.checkout.is_cache(path)}
         possible_secrets.update(self.record.included)
         self.save(setup="", task_files=task_files, included=sorted(possible_secrets), is_trimmed=False)
+        if self.sandbox:
+            self._delete_copies(possible_secrets.difference(included))
         await asyncio.to_thread(self.copy_from_checkout, included)
         result = None
         if project.setup:
@@ -471,26 +485,32 @@ class WorktreeDirectory:
             stale = [path for path in stale if self.has_markers(path)]
         self.save(setup=digest, task_files=None, setup_files=setup_files, stale_manifests=stale)
 
+    def _delete_copies(self, names: set[str]) -> None:
+        """Delete the copies that an earlier setup got, unless the task has changed them."""
+        for name in names:
+            if not self.is_behind_link(name) and self.is_from_setup(name):
+                erase(self.path / name)
+
     def copy_from_checkout(self, names: list[str]) -> None:
         """Copy files from the user's checkout. Never overwrite the task's work, or write through a symbolic link."""
         task_files = self.record.task_files or []
+        admission = self.admission
         copied = []
         for name in names:
             source = self.checkout.top / name
             copy = self.path / name
             if self.is_behind_link(name) or name in task_files or os.path.isdir(copy):  # noqa: PTH112
                 continue
-            follows_link = source.is_symlink() and source.is_file() and not self.checkout.is_cache(name)
-            if follows_link and self.checkout.is_redirected(source):
-                follows_link = False
+            is_link_to_file = source.is_symlink() and source.is_file() and not self.checkout.is_cache(name)
+            target = admission.admit(source) if is_link_to_file else None
             with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 erase(copy)
-                shutil.copy2(source, copy, follow_symlinks=follows_link)
+                shutil.copy2(target.real if target else source, copy, follow_symlinks=False)
                 copied.append(name)
         relocate([self.path / name for name in copied], self.checkout.top, self.path)
-        if self.sandbox:  # its programs decide where a relative link leads
-            copied = [name for name in copied if not _is_relative_link(self.path / name)]
+        if self.sandbox:  # `unshare` copies what a link leads to
+            copied = [name for name in copied if _leads_to_admitted_file(self.path / name, admission)]
         unshare(self.path, copied, self.checkout.top)  # before the setup can install through a link
 
     def stamp_files(self, names: list[str], excluded: set[str]) -> dict[str, str]:
@@ -540,8 +560,9 @@ def _repair_pointer(file: Path, line: str) -> None:
     file.write_bytes(content)
 
 
-def _is_relative_link(path: Path) -> bool:
-    return path.is_symlink() and not path.readlink().is_absolute()
+def _leads_to_admitted_file(path: Path, admission: FileAdmission) -> bool:
+    """Return whether a path is a link with an absolute, admitted target. Programs decide where a relative one leads."""
+    return path.is_symlink() and admission.admit(path.readlink()) is not None
 
 
 def _stamp(path: Path) -> str:

@@ -36,7 +36,7 @@ async def lend_instructions(files: WorktreeDirectory) -> None:
     names = await _list_untracked(files.checkout)
     remove_instructions(files)
     missing = [name for name in names if _has_room(files, name)]
-    texts = {name: text for name in missing if (text := _read(files.checkout, name))}
+    texts = {name: text for name in missing if (text := _read(files, name))}
     _lend(files, texts)
 
 
@@ -116,10 +116,9 @@ def _has_room(files: WorktreeDirectory, name: str) -> bool:
     return not files.is_behind_link(name) and not os.path.lexists(files.path / name)
 
 
-def _read(checkout: Checkout, name: str) -> bytes | None:
-    """Return the text of a file. The user's own link is followed, as to a dotfiles folder, but no committed one."""
-    file = checkout.top / name
-    return None if checkout.is_redirected(file) else read_small(Path(os.path.realpath(file)))
+def _read(files: WorktreeDirectory, name: str) -> bytes | None:
+    file = files.admission.admit(files.checkout.top / name)
+    return read_small(file.real) if file else None
 
 
 def _digest(text: bytes) -> str:

@@ -358,7 +358,7 @@ class Worktree:
     async def _set_up(self, base: str, work: str, *, is_untouched: bool = False) -> None:
         """Run the setup if its inputs have changed. `work` is the commit with the task's change on top of `base`."""
         files = self.files
-        included = await files.checkout.included_files()
+        included = await files.list_included()
         digest = await files.setup_digest(base, included)
         if digest == files.record.setup:
             return
@@ -657,7 +657,7 @@ class Worktrees:
             try:
                 await files.delete()  # a killed worker may have left it
                 await files.move_to(commit, base=commit)
-                await asyncio.to_thread(files.copy_from_checkout, await self.checkout.included_files())
+                await asyncio.to_thread(files.copy_from_checkout, await files.list_included())
                 yield files
             finally:
                 await files.delete()

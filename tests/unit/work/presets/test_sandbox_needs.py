@@ -18,6 +18,7 @@ from claudebench.agents.setup.server_link import ServerLink
 from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.work.presets.opencode.credentials import DATABASE, copy_credentials
 from claudebench.work.presets.sandbox.access import provide_access
+from claudebench.work.programs.sandbox.admission import FileAdmission
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -43,7 +44,7 @@ def read_inside(agent: str, home: Path, **variables: str) -> dict[str, str]:
     """Return an agent's variables, and the text of each mounted file by its path in the sandbox."""
     with patch.dict(os.environ, {"HOME": str(home), **variables}, clear=True):
         needs = import_module(f"{KNOWN_AGENTS[agent].preset_package}.sandbox").find_needs(home, [agent])
-        with provide_access(needs, home / "scratch", home / "conversations") as access:
+        with provide_access(needs, home / "scratch", home / "conversations", FileAdmission()) as access:
             texts = dict(access.variables)
             for path, target, _ in access.mounts:
                 source = path.resolve()

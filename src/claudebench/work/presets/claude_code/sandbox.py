@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.agents.setup.json_settings import Json
+    from claudebench.work.programs.sandbox.admission import FileAdmission
 
 READABLE = (
     "rules skills commands agents hooks scripts output-styles keybindings.json "
@@ -73,12 +74,11 @@ def find_needs(home: Path, _command: Sequence[str]) -> SandboxNeeds:
     )
 
 
-def _find_local_settings(checkout: Path, keys: Sequence[str]) -> dict[Path, str]:
+def _find_local_settings(checkout: Path, admission: FileAdmission, keys: Sequence[str]) -> dict[Path, str]:
     """Return the user's settings for one repository, such as permission rules. They apply in all its worktrees."""
     file = checkout / ".claude/settings.local.json"
-    if os.path.realpath(file) != str(file) or not file.is_file():  # a repository's link could name any file
-        return {}
-    return {file: _adapt_settings(read_json(file), keys)}
+    admitted = admission.admit(file)
+    return {file: _adapt_settings(read_json(admitted.real), keys)} if admitted else {}
 
 
 def _adapt_settings(settings: Json, keys: Sequence[str]) -> str:

@@ -19,16 +19,20 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from claudebench.work.presets.sandbox.needs import LoginFile, SandboxNeeds
+    from claudebench.work.programs.sandbox.admission import FileAdmission
 
 
 @contextmanager
-def provide_access(needs: SandboxNeeds, scratch: Path, conversations: Path) -> Iterator[SandboxAccess]:
+def provide_access(
+    needs: SandboxNeeds, scratch: Path, conversations: Path, admission: FileAdmission
+) -> Iterator[SandboxAccess]:
     """Yield the access for one run of an agent.
 
     Args:
         needs: what the agent needs.
         scratch: a folder for this run's files, in a folder that no sandbox sees. It is deleted afterwards.
         conversations: the folder that keeps the task's conversations.
+        admission: decides which of the user's files it gets.
 
     Raises:
         ValueError: the agent has no login that works in the sandbox.
@@ -46,7 +50,7 @@ def provide_access(needs: SandboxNeeds, scratch: Path, conversations: Path) -> I
             (folders[path.parent] / path.name).write_text(text, encoding="utf-8")
         mounts = [
             *(Mount(folder, target, is_writable=target in needs.folders) for target, folder in folders.items()),
-            *mount_user_files(needs),
+            *mount_user_files(needs, admission),
             *_write_settings(needs, scratch),
             Mount(conversations, needs.conversations, is_writable=True),
         ]

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.agents.setup.json_settings import Json
+    from claudebench.work.programs.sandbox.admission import FileAdmission
 
 SERVER_VARIABLES = (TOKEN_VARIABLE, SANDBOX_VARIABLE)  # our MCP server needs them, and agents pass on few by themselves
 AWS_KEYS = r"AWS_\w+"
@@ -60,7 +61,7 @@ class SandboxNeeds:
     folders: Sequence[Path]
     sealed: Sequence[Path] = ()
     settings: Mapping[Path, str]
-    find_local_settings: Callable[[Path], Mapping[Path, str]] = lambda _checkout: {}
+    find_local_settings: Callable[[Path, FileAdmission], Mapping[Path, str]] = lambda _checkout, _admission: {}
     state: Mapping[Path, str] = field(default_factory=dict)
     instructions: Sequence[Path]
     readable: Sequence[Path]

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from claudebench.work.presets.sandbox.needs import SandboxNeeds
+    from claudebench.work.programs.sandbox.admission import FileAdmission
 
 PATHS_MAX = 500
 SEARCHED_FOLDERS_MAX = 2_000  # below each readable folder
@@ -28,19 +29,22 @@ _IMPORT = re.compile(r"(?<!\S)@(\S*[\w-])")
 _CODE = re.compile(r"(?s)```.*?```|`[^`\n]*`")
 
 
-def mount_user_files(needs: SandboxNeeds) -> list[Mount]:
+def mount_user_files(needs: SandboxNeeds, admission: FileAdmission) -> list[Mount]:
     """Return read-only mounts for an agent's instructions, skills and scripts, and for the targets of links in them."""
     candidates = [_mount_in_place(path) for path in needs.readable]
-    candidates += _mount_instructions(needs.instructions)
+    candidates += _mount_instructions(needs.instructions, admission.for_settings())
     candidates += map(_mount_in_place, _find_scripts(needs.hooks))
     private_folders = [folder.resolve() for folder in (Path.home(), *needs.folders)]
     mounts: list[Mount] = []
     for mount in islice(candidates, PATHS_MAX):  # the list grows during the loop
         readable = [*map(Path, ALWAYS_READABLE), *(other.target for other in mounts)]
         is_readable = any(map(mount.target.is_relative_to, readable))
-        is_too_wide = any(folder.is_relative_to(os.path.realpath(mount.source)) for folder in private_folders)
-        is_ordinary = os.access(mount.source, os.R_OK) and (mount.source.is_file() or mount.source.is_dir())
-        if is_ordinary and not is_readable and not is_too_wide:
+        file = admission.admit(mount.source)
+        if not file or is_readable:
+            continue
+        is_too_wide = any(folder.is_relative_to(file.real) for folder in private_folders)
+        is_ordinary = os.access(file.real, os.R_OK) and (file.real.is_file() or file.real.is_dir())
+        if is_ordinary and not is_too_wide:
             mounts.append(mount)
             candidates += _mount_link_targets(mount)
     return mounts
@@ -50,11 +54,14 @@ def _mount_in_place(path: Path) -> Mount:
     return Mount(path, path)
 
 
-def _mount_instructions(files: Iterable[Path]) -> list[Mount]:
+def _mount_instructions(files: Iterable[Path], admission: FileAdmission) -> list[Mount]:
     """Return mounts for files of instructions, and for all files that they import with `@path`, directly or not."""
     mounts = [_mount_in_place(file) for file in files]
     for mount in islice(mounts, PATHS_MAX):  # the list grows during the loop
-        file = Path(os.path.realpath(mount.source))
+        admitted = admission.admit(mount.source)
+        if not admitted:  # the imports of a repository's file could name any of the user's files
+            continue
+        file = admitted.real
         for name in _IMPORT.findall(_CODE.sub("", read_text(file))):
             target = _join(mount.target.parent, name)
             # If the importing file is a link, the imported one can lie next to either end of it.

@@ -13,6 +13,8 @@ from claudebench.work.programs.sandbox.policy import Mount
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+    from claudebench.work.programs.sandbox.admission import FileAdmission
+
 SYSTEM_PATHS = (
     "/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/etc", "/opt", "/sys", "/nix/store", "/gnu/store",
     "/etc/resolv.conf", "/var/lib/ca-certificates",
@@ -29,9 +31,11 @@ class SandboxFileTree:
     Args:
         hidden: real paths that no mount of a parent folder reveals. A mount of something inside them still works.
         own_folder: the folder with all worktrees and private homes. Links in it are hostile, and may be deleted.
+        admission: a mount whose source it refuses is left out.
     """
 
-    def __init__(self, hidden: Sequence[Path], own_folder: Path) -> None:
+    def __init__(self, hidden: Sequence[Path], own_folder: Path, admission: FileAdmission) -> None:
+        self._admission = admission
         self._hidden = [*hidden, *(path for folder in SYSTEM_SETTINGS for path in _find_restricted(folder))]
         self._own_folder = own_folder
         self._mounts: dict[Path, Mount] = {}  # by target
@@ -44,10 +48,10 @@ class SandboxFileTree:
     def add(self, mounts: Iterable[Mount]) -> None:
         """Add mounts in any order. Each replaces an earlier one with the same target."""
         for mount in sorted(mounts, key=lambda mount: len(mount.target.parts)):
-            source = Path(os.path.realpath(mount.source))
+            source = self._admission.admit(mount.source)
             target = self._resolve(mount.target)
-            if target and os.access(source, os.F_OK) and source not in self._hidden:
-                self._mounts[target] = Mount(source, target, mount.is_writable)
+            if source and target and source.real not in self._hidden:
+                self._mounts[target] = Mount(source.real, target, mount.is_writable)
 
     def prepare(self) -> list[str]:
         """Create the mount points in writable folders, and return bubblewrap's options."""

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.git import git_environment, run_git
 from claudebench.work.git.command import format_setting
-from claudebench.work.programs.sandbox.installations import follow_links
 from claudebench.work.programs.sandbox.registry_settings import SettingsCopy, expand_path
 from claudebench.work.programs.sandbox.variables import is_secret, remove_logins
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Mapping
+
+    from claudebench.work.programs.sandbox.admission import FileAdmission
 
 LOCATION_VARIABLES = ("HOME", "XDG_CONFIG_HOME", "GIT_CONFIG_GLOBAL")
 LEFT_OUT = re.compile(
@@ -39,12 +40,12 @@ class GitSettings(NamedTuple):
     hook_folders: list[Path]
 
 
-def copy_git_settings(environment: Mapping[str, str], checkout: Path, untrusted: Sequence[Path]) -> GitSettings:
+def copy_git_settings(environment: Mapping[str, str], checkout: Path, admission: FileAdmission) -> GitSettings:
     """Return the global settings that apply to a checkout. The repository's own settings have no part in them."""
     sections = []
     files = []
     hook_folders = []
-    for key, value in _read_global_settings(environment, checkout, untrusted):
+    for key, value in _read_global_settings(environment, checkout, admission):
         if LEFT_OUT.fullmatch(key) or is_secret(key, value):
             continue
         sections.append(format_setting(key, value) + "\n")
@@ -56,7 +57,7 @@ def copy_git_settings(environment: Mapping[str, str], checkout: Path, untrusted:
 
 
 def _read_global_settings(
-    environment: Mapping[str, str], checkout: Path, untrusted: Sequence[Path]
+    environment: Mapping[str, str], checkout: Path, admission: FileAdmission
 ) -> list[tuple[str, str]]:
     # Git runs outside the sandbox here, so it must not get the worktree's PATH.
     variables = {name: value for name, value in git_environment().items() if name not in LOCATION_VARIABLES}
@@ -68,6 +69,6 @@ def _read_global_settings(
     for scope, origin, entry in zip(fields[::3], fields[1::3], fields[2::3], strict=False):
         key, has_value, value = remove_logins(entry).partition("\n")
         # A file that a repository can write could name a private key as the ignore file.
-        if scope == "global" and follow_links(Path(origin.removeprefix("file:")), untrusted):
+        if scope == "global" and admission.admit(Path(origin.removeprefix("file:"))):
             settings.append((key, value if has_value else "true"))
     return settings

@@ -18,6 +18,8 @@ from claudebench.work.programs.sandbox.policy import Mount
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from claudebench.work.programs.sandbox.admission import FileAdmission
+
 SYSTEM_PATH = re.compile(r"/(usr|s?bin|lib\w*|etc|opt|sys)(/.*)?")
 """Paths that every sandbox can read already."""
 IGNORED_PATH = re.compile(
@@ -34,22 +36,21 @@ NIX_STORE = Path("/nix/store")
 INTERPRETER = re.compile(rb"""#!/bin/sh\n'''exec' ["'](/[^"'\n\0]+)|#!(?:/bin/sh\n'''exec')? ?(/[^\s\0]+)""")
 """Matches `#!/path`, and the form that Python's installers write for long paths."""
 HEADER_BYTES = 512
-LINKS_MAX = 40
 PROGRAMS_MAX = 5_000  # in one folder
 
 
 def find_installations(
-    programs: Iterable[Path], home: Path, untrusted: Iterable[Path], *, files: Iterable[Path] = ()
+    programs: Iterable[Path], home: Path, admission: FileAdmission, *, files: Iterable[Path] = ()
 ) -> list[Mount]:
     """Return the read-only mounts with which programs run.
 
     Args:
         programs: programs, or folders of programs such as the entries of `PATH`.
         home: the user's home directory.
-        untrusted: the folders that a repository or a sandbox can write. A path that leads through one is ignored.
+        admission: a path that it refuses is ignored.
         files: further files and folders, which are mounted without their surroundings.
     """
-    search = InstallationSearch(home, untrusted)
+    search = InstallationSearch(home, admission)
     for path in files:
         search.add_path(path)
     for path in programs:
@@ -60,43 +61,15 @@ def find_installations(
     return search.list_mounts()
 
 
-def follow_links(path: Path, untrusted: Iterable[Path]) -> list[Path]:
-    """Return a path, followed by what it becomes after each link. The last is the real path.
-
-    The list is empty if the path is relative or missing, or leads through an untrusted folder.
-    """
-    if not path.is_absolute() or not os.access(path, os.F_OK):
-        return []
-    forbidden = tuple(f"{folder}/" for folder in untrusted)
-    steps: list[Path] = []
-    next_step: Path | None = path
-    while next_step:
-        step = os.path.normpath(next_step)
-        if len(steps) == LINKS_MAX or f"{step}/".startswith(forbidden):
-            return []
-        steps.append(Path(step))
-        next_step = _replace_first_link(steps[-1])
-    return steps
-
-
-def _replace_first_link(path: Path) -> Path | None:
-    start = ""
-    for count, name in enumerate(path.parts[1:], start=2):
-        with suppress(OSError):
-            return Path(f"{start}/", os.readlink(f"{start}/{name}"), *path.parts[count:])  # noqa: PTH115 - faster
-        start += f"/{name}"
-    return None
-
-
 class InstallationSearch:
     """Collects the paths that programs need."""
 
-    def __init__(self, home: Path, untrusted: Iterable[Path]) -> None:
+    def __init__(self, home: Path, admission: FileAdmission) -> None:
         self._home = home.resolve()
-        self._untrusted = [folder.resolve() for folder in untrusted]
+        self._admission = admission
         shared = [home / name for name in (*SHARED_FOLDERS, *SHARED_SYSTEM_FOLDERS, default_data_dir())]
         self._too_wide: set[Path] = set()
-        for folder in (*map(Path.resolve, shared), self._home, *self._untrusted):
+        for folder in (*map(Path.resolve, shared), self._home, *admission.closed):
             self._too_wide.update((folder, *folder.parents))
         self._real_paths: dict[Path, Path] = {}
         self._seen_programs: set[Path] = set()
@@ -112,13 +85,13 @@ class InstallationSearch:
 
     def add_path(self, path: Path) -> list[Path]:
         """Add a path and the targets of its links, and return them all. A refused path returns nothing."""
-        steps = follow_links(path, self._untrusted)
-        if not steps or steps[-1] in self._too_wide or IGNORED_PATH.fullmatch(str(path)):
+        file = self._admission.admit(path)
+        if not file or file.real in self._too_wide or IGNORED_PATH.fullmatch(str(path)):
             return []
-        self._real_paths.update(dict.fromkeys(steps, steps[-1]))
-        if steps[-1].is_relative_to(NIX_STORE):  # its packages refer to each other
+        self._real_paths.update(dict.fromkeys(file.names, file.real))
+        if file.real.is_relative_to(NIX_STORE):  # its packages refer to each other
             self._real_paths[NIX_STORE] = NIX_STORE
-        return steps
+        return file.names
 
     def add_program_folder(self, folder: Path) -> None:
         """Add a folder, and the installation of each program in it."""

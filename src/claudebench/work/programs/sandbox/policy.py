@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 class Mount(NamedTuple):
     """A file or folder of this machine, and the path at which it appears in the sandbox.
 
-    A missing source is skipped. Links in the source are followed, so no sandbox may be able to write its parents.
+    A source that is missing, or that `FileAdmission` refuses, is skipped. So do not resolve its links beforehand.
     """
 
     source: Path

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import tomli
 import tomlkit
 
-from claudebench.work.programs.sandbox.installations import follow_links
+from claudebench.work.programs.sandbox.admission import FileAdmission
 from claudebench.work.programs.sandbox.variables import is_secret, remove_logins
 
 if TYPE_CHECKING:
@@ -63,9 +63,9 @@ def expand_path(template: str, environment: Mapping[str, str]) -> Path:
     return Path(template)
 
 
-def copy_registry_settings(environment: Mapping[str, str], untrusted: Sequence[Path]) -> Iterator[SettingsCopy]:
+def copy_registry_settings(environment: Mapping[str, str], admission: FileAdmission) -> Iterator[SettingsCopy]:
     """Yield a copy without credentials for each of the user's files. `environment` is the sandbox's."""
-    for path, original in _read_files(environment, untrusted):
+    for path, original in _read_files(environment, admission):
         text = CredentialFilter(environment).apply(original, path.suffix)
         certificates = [expand_path(name.strip(), environment) for name in CERTIFICATE_SETTING.findall(text)]
         yield SettingsCopy(path, text, certificates)
@@ -76,7 +76,7 @@ def copy_registry_settings(environment: Mapping[str, str], untrusted: Sequence[P
 def list_files_with_credentials(environment: Mapping[str, str]) -> list[Path]:
     """Return the settings files that lose a credential in the sandbox."""
     paths = []
-    for path, text in _read_files(environment, ()):
+    for path, text in _read_files(environment, FileAdmission()):
         credential_filter = CredentialFilter(environment)
         credential_filter.apply(text, path.suffix)
         if credential_filter.has_found_any:
@@ -84,11 +84,20 @@ def list_files_with_credentials(environment: Mapping[str, str]) -> list[Path]:
     return paths
 
 
-def _read_files(environment: Mapping[str, str], untrusted: Sequence[Path]) -> Iterator[tuple[Path, str]]:
+def _read_files(environment: Mapping[str, str], admission: FileAdmission) -> Iterator[tuple[Path, str]]:
     for path in dict.fromkeys(expand_path(name, environment) for name in SETTINGS_FILES):
-        with suppress(OSError):
-            if follow_links(path, untrusted) and path.is_file() and path.stat().st_size <= FILE_BYTES_MAX:
-                yield path, os.fsdecode(path.read_bytes())
+        file = admission.admit(path)
+        text = read_settings_file(file.real) if file else None
+        if text is not None:
+            yield path, text
+
+
+def read_settings_file(path: Path) -> str | None:
+    """Return the text of a file, or None if it is unreadable, too large or no regular file."""
+    with suppress(OSError):
+        if path.is_file() and path.stat().st_size <= FILE_BYTES_MAX:
+            return os.fsdecode(path.read_bytes())
+    return None
 
 
 class CredentialFilter:

@@ -18,21 +18,20 @@ from typing import TYPE_CHECKING, TypedDict
 from claudebench.base.machine.files import read_small
 from claudebench.base.machine.membership import URL_FILE, find_membership
 from claudebench.errors import SettingsError
-from claudebench.work.git.links import passes_committed_link
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
 from claudebench.work.programs.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
 from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
-from claudebench.work.programs.sandbox.installations import find_installations, follow_links
 from claudebench.work.programs.sandbox.policy import Mount, SandboxAccess
 from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.programs.sandbox.toolchains import ToolFolders, find_tool_access
-from claudebench.work.programs.sandbox.user_paths import list_private_folders, read_user_mounts
+from claudebench.work.programs.sandbox.user_paths import create_admission, list_private_folders, read_user_mounts
 from claudebench.work.programs.sandbox.variables import drop_secrets
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 
     from claudebench.base.machine.project import Project
+    from claudebench.work.programs.sandbox.admission import FileAdmission
     from claudebench.work.programs.sandbox.git_view import GitView
 
 TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
@@ -87,11 +86,16 @@ class Sandbox:
         generation = SandboxCaches(self.worktree.parent).generation
         return (project.sandbox_read, project.sandbox_write, project.sandbox_variables, generation)
 
+    @property
+    def admission(self) -> FileAdmission:
+        """Decides which files this sandbox gets."""
+        return create_admission(self.project, self.checkouts)
+
     def mount_scripts(self, paths: Iterable[Path]) -> list[Mount]:
-        """Return read-only mounts for scripts that the user has chosen, unless a sandbox can have redirected them."""
-        writable = [Path(path).expanduser().resolve() for path in self.project.sandbox_write]
-        excluded = [*list_private_folders(self.checkouts[0]), *writable]
-        return [Mount(path, path) for path in paths if follow_links(path, excluded)]
+        """Return read-only mounts for the files on the user's command line, except ClaudeBench's and writable ones."""
+        admission = self.admission
+        admission = admission._replace(closed=(*list_private_folders(self.checkouts[0]), *admission.writable))
+        return [Mount(path, path) for path in paths if admission.admit(path)]
 
     def create_folders(self) -> None:
         """Create the private folders, unless they exist."""
@@ -128,14 +132,11 @@ class Sandbox:
 
     @asynccontextmanager
     async def mounted(self, mounts: Sequence[Mount]) -> AsyncIterator[list[str]]:
-        """Yield the options of bubblewrap for the mounts of one run, and sanitise the worktree afterwards.
-
-        A mount whose source leads through a committed link is left out. Callers must therefore not resolve a source.
-        """
+        """Yield the options of bubblewrap for the mounts of one run, and sanitise the worktree afterwards."""
 
         def build() -> list[str]:
-            tree = SandboxFileTree(self._list_hidden(), self.worktree.parent.resolve())
-            tree.add(mount for mount in mounts if not passes_committed_link(mount.source, self.checkouts))
+            tree = SandboxFileTree(self._list_hidden(), self.worktree.parent.resolve(), self.admission)
+            tree.add(mounts)
             return tree.prepare()
 
         options = await asyncio.to_thread(build)
@@ -157,12 +158,12 @@ class Sandbox:
         except SettingsError as error:
             raise SandboxNotStarted(error.message) from None
         variables = drop_secrets(environment, self.project.sandbox_variables)
-        writable = [mount.source for mount in user_mounts if mount.is_writable]
-        untrusted = (*self.checkouts, self.repository.common_dir, self.worktree.parent.resolve(), *writable)
-        tools = find_tool_access(variables, ToolFolders(self.checkouts[0], self.folder / "settings", untrusted))
-        installation = find_installations([Path(program)], Path.home(), untrusted)
-        access = SandboxAccess(installation, variables) + tools
-        return access + SandboxAccess([*mount_downloads(self.cache, access.variables, untrusted), *user_mounts])
+        admission = self.admission._replace(closed=(self.repository.common_dir.resolve(),)).for_settings()
+        tools = find_tool_access(
+            variables, ToolFolders(self.checkouts[0], self.folder / "settings", admission), program
+        )
+        access = SandboxAccess((), variables) + tools
+        return access + SandboxAccess([*mount_downloads(self.cache, access.variables, admission.closed), *user_mounts])
 
     def _list_hidden(self) -> list[Path]:
         folders = [*list_private_folders(self.checkouts[0]), *self.checkouts, self.repository.common_dir]

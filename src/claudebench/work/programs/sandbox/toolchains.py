@@ -14,8 +14,10 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.work.programs.sandbox.admission import FileAdmission
+from claudebench.work.programs.sandbox.embedded_secrets import copy_without_secrets
 from claudebench.work.programs.sandbox.git_settings import LOCATION_VARIABLES, GitSettings, copy_git_settings
-from claudebench.work.programs.sandbox.installations import SYSTEM_PATH, find_installations, follow_links
+from claudebench.work.programs.sandbox.installations import SYSTEM_PATH, find_installations
 from claudebench.work.programs.sandbox.policy import Mount, SandboxAccess
 from claudebench.work.programs.sandbox.registry_settings import SettingsCopy, copy_registry_settings, expand_path
 
@@ -97,27 +99,28 @@ class ToolFolders(NamedTuple):
     Args:
         checkout: the user's checkout, which selects git's conditional includes.
         copies: receives the copies of settings and shims. It belongs to one sandbox, which cannot see it.
-        untrusted: the folders that a repository or a sandbox can write. No mount is derived from their content.
+        admission: refuses the folders that a repository or a sandbox can write.
     """
 
     checkout: Path
     copies: Path
-    untrusted: tuple[Path, ...]
+    admission: FileAdmission
 
 
-def find_tool_access(environment: Mapping[str, str], folders: ToolFolders) -> SandboxAccess:
-    """Return the mounts and variables with which the tools of an environment, and ClaudeBench, work in a sandbox."""
+def find_tool_access(environment: Mapping[str, str], folders: ToolFolders, program: str = "") -> SandboxAccess:
+    """Return the mounts and variables with which an environment's tools, ClaudeBench and `program` work there."""
     home = expand_path("~", environment)
-    # A checkout that contains the home directory is skipped, or no tool installed there would work.
-    untrusted = tuple(path.resolve() for path in folders.untrusted if not home.resolve().is_relative_to(path.resolve()))
-    git = _find_git_settings(environment, folders.checkout, untrusted)
-    copies = [git.file, *copy_registry_settings(environment, untrusted)]
+    admission = folders.admission
+    git = _find_git_settings(environment, folders.checkout, admission)
+    copies = [git.file, *copy_registry_settings(environment, admission)]
     copies.append(_set_pnpm_store(copies, environment, home / ".cache" / PNPM_STORE))
 
     programs = [*map(Path, environment.get("PATH", "").split(":")), *git.hook_folders]
     files = [*_list_tool_files(environment), *(path for copy in copies for path in copy.named_files)]
-    installations = _search(_stamp(programs, untrusted), _stamp(files, untrusted), home, untrusted)
-    mounts = [*_find_own_installation(home), *installations, *(_save(copy, folders.copies) for copy in copies)]
+    installations = _search(_stamp(programs, admission), _stamp(files, admission), home, admission)
+    mounts = [*find_installations([Path(program)], home, admission), *_find_own_installation(home), *installations]
+    copies[:0] = copy_without_secrets(mounts, environment, admission)
+    mounts += [_save(copy, folders.copies) for copy in copies]
     mounts += _copy_shims(environment, installations, folders.copies)
 
     variables = _point_at_cache(environment, home / ".cache") | _point_at_private_prefix(environment, home)
@@ -190,10 +193,10 @@ class StampedPath(NamedTuple):
     changed_ns: int
 
 
-def _stamp(paths: Iterable[Path], untrusted: tuple[Path, ...]) -> tuple[StampedPath, ...]:
+def _stamp(paths: Iterable[Path], admission: FileAdmission) -> tuple[StampedPath, ...]:
     stamped = []
     for path in paths:
-        if follow_links(path, untrusted):
+        if admission.admit(path):
             with suppress(OSError):
                 stamped.append(StampedPath(path, path.stat().st_ctime_ns))
     return tuple(stamped)
@@ -201,9 +204,9 @@ def _stamp(paths: Iterable[Path], untrusted: tuple[Path, ...]) -> tuple[StampedP
 
 @lru_cache(SEARCHES_KEPT)
 def _search(
-    programs: tuple[StampedPath, ...], files: tuple[StampedPath, ...], home: Path, untrusted: tuple[Path, ...]
+    programs: tuple[StampedPath, ...], files: tuple[StampedPath, ...], home: Path, admission: FileAdmission
 ) -> list[Mount]:
-    return find_installations([path for path, _ in programs], home, untrusted, files=[path for path, _ in files])
+    return find_installations([path for path, _ in programs], home, admission, files=[path for path, _ in files])
 
 
 @lru_cache(1)
@@ -212,21 +215,22 @@ def _find_own_installation(home: Path) -> list[Mount]:
     packages = [OWN_PACKAGE, *map(Path, site.getsitepackages())]
     if site.ENABLE_USER_SITE:
         packages.append(Path(site.getusersitepackages()))
-    return find_installations([Path(sys.executable), Path(sys.base_prefix, "bin/python3")], home, (), files=packages)
+    programs = [Path(sys.executable), Path(sys.base_prefix, "bin/python3")]
+    return find_installations(programs, home, FileAdmission(), files=packages)
 
 
-def _find_git_settings(environment: Mapping[str, str], checkout: Path, untrusted: tuple[Path, ...]) -> GitSettings:
+def _find_git_settings(environment: Mapping[str, str], checkout: Path, admission: FileAdmission) -> GitSettings:
     locations = {name: environment[name] for name in LOCATION_VARIABLES if name in environment}
     files = [expand_path(name, locations) for name in ("~/.gitconfig", "~/.config/git/config", "$GIT_CONFIG_GLOBAL")]
-    return _read_git_settings(tuple(locations.items()), checkout, untrusted, _stamp(files, untrusted))
+    return _read_git_settings(tuple(locations.items()), checkout, admission, _stamp(files, admission))
 
 
 @lru_cache(SEARCHES_KEPT)
 def _read_git_settings(
-    locations: tuple[tuple[str, str], ...], checkout: Path, untrusted: tuple[Path, ...], _files: tuple[StampedPath, ...]
+    locations: tuple[tuple[str, str], ...], checkout: Path, admission: FileAdmission, _files: tuple[StampedPath, ...]
 ) -> GitSettings:
     """Return the settings. `_files` is only part of the cache key, so that an edited file is read again."""
-    return copy_git_settings(dict(locations), checkout, untrusted)
+    return copy_git_settings(dict(locations), checkout, admission)
 
 
 def _save(copy: SettingsCopy, folder: Path) -> Mount:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from claudebench.base.machine.data_dir import default_data_dir
 from claudebench.base.machine.project import projects_file
 from claudebench.errors import SettingsError
-from claudebench.work.git.links import passes_committed_link
+from claudebench.work.programs.sandbox.admission import FileAdmission
 from claudebench.work.programs.sandbox.file_tree import list_entries
 from claudebench.work.programs.sandbox.policy import Mount
 
@@ -32,14 +32,28 @@ def list_private_folders(checkout: Path) -> list[Path]:
     return [Path(os.path.realpath(folder)) for folder in folders] + sorted(_data_dirs)
 
 
+def create_admission(project: SandboxSettings, checkouts: tuple[Path, ...]) -> FileAdmission:
+    """Return the admission of a repository's sandboxes. The main checkout comes first."""
+    folders = (f"{checkouts[0]}.worktrees", *map(os.path.expanduser, project.sandbox_write))
+    return FileAdmission(checkouts, writable=tuple(Path(os.path.realpath(folder)) for folder in folders))
+
+
+def is_in_checkout(entry: str) -> bool:
+    """Return whether an entry of `sandbox_read` is relative to the checkout. It then allows a copy, and no mount."""
+    parts = Path(entry).parts
+    return bool(parts) and not entry.startswith(("/", "~")) and ".." not in parts
+
+
 def read_user_mounts(project: SandboxSettings, checkout: Path) -> list[Mount]:
     """Return the mounts for the user's two lists. Raises `SettingsError` for a path that cannot be used."""
+    admission = create_admission(project, (checkout,))
+    readable = [entry for entry in project.sandbox_read if not is_in_checkout(entry)]
     mounts = []
-    for setting, entries in (("sandbox_read", project.sandbox_read), ("sandbox_write", project.sandbox_write)):
+    for setting, entries in (("sandbox_read", readable), ("sandbox_write", project.sandbox_write)):
         for entry in entries:
             path = Path(os.path.expanduser(entry))  # noqa: PTH111 - pathlib raises for an unknown user
             mount = Mount(path, path, is_writable=setting == "sandbox_write")
-            if problem := _find_problem(mount, checkout):
+            if problem := _find_problem(mount, checkout, admission):
                 raise SettingsError(f"{entry!r} in {setting} of {projects_file()} {problem}")
             # The sandbox's own folders are at these two paths, so the user's entries appear inside them.
             is_replaced = path.resolve() in {Path.home().resolve(), (Path.home() / ".cache").resolve()}
@@ -47,14 +61,15 @@ def read_user_mounts(project: SandboxSettings, checkout: Path) -> list[Mount]:
     return mounts
 
 
-def _find_problem(mount: Mount, checkout: Path) -> str:
+def _find_problem(mount: Mount, checkout: Path, admission: FileAdmission) -> str:
     if not mount.source.is_absolute():
         return "is a relative path; begin it with / or ~/"
     if not os.path.exists(mount.source):  # noqa: PTH110 - pathlib raises for some paths
         return "does not exist; create it, or remove it from the list"
-    if passes_committed_link(mount.source, [checkout]):
-        return "leads through a link that the repository controls; name the link's target instead"
-    path = mount.source.resolve()
+    file = admission.admit(mount.source)
+    if not file:
+        return "leads through a link that the repository or a sandbox controls; name the link's target instead"
+    path = file.real
     private = list_private_folders(checkout)
     if str(path) in REPLACED_FOLDERS or path in {checkout, *private}:
         return "cannot be shared as a whole; name the paths in it that programs need"

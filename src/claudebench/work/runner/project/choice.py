@@ -28,6 +28,7 @@ from claudebench.work.model import list_names
 from claudebench.work.runner.project.agent_help import AgentHelp
 from claudebench.work.runner.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
 from claudebench.work.runner.project.folder_lock import hold_project_folder
+from claudebench.work.runner.project.included_choice import confirm_included_files
 from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis
 from claudebench.work.runner.project.search import CommandSearch, confirm_commands
 from claudebench.work.runner.project.target_change import change_target, describe_target_change
@@ -176,6 +177,7 @@ class ProjectChooser:
     async def _choose(self) -> ProjectChoice:
         if self._options.target:
             await self._use_target_option()
+        self._project = await confirm_included_files(self._repository, self._project, self._dialogue)
         team = await self._read_team_commands()
         commands = self._from_options(team) or self._from_team(team) or self._from_saved()
         directory = commands.directory if commands else self._directory

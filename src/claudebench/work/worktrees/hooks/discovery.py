@@ -44,7 +44,7 @@ class CommitHook(NamedTuple):
         programs: if the hook is not installed, the programs of which it needs one.
         scripts: the hook's own files or directories, relative to the checkout.
         definition: the text of its script or configuration, if that can limit it to some branches.
-        is_redirected: whether a committed link leads to `scripts`, which can then be any files of the checkout.
+        file: the installed file that leads to `scripts`, or None if the hook is not installed.
     """
 
     name: str
@@ -53,7 +53,7 @@ class CommitHook(NamedTuple):
     programs: tuple[str, ...] = ()
     scripts: tuple[str, ...] = ()
     definition: str = ""
-    is_redirected: bool = False
+    file: Path | None = None
 
     @property
     def title(self) -> str:
@@ -72,7 +72,7 @@ def find_hooks(checkout: Checkout, hooks_path: str) -> list[CommitHook]:
     for name in (PRE_COMMIT, COMMIT_MSG):
         installed = _find_installed(checkout, directory, name)
         if installed:
-            hooks.append(installed._replace(is_redirected=checkout.is_redirected(directory / name)))
+            hooks.append(installed._replace(file=directory / name))
         if is_global or not installed:
             hooks.append(_find_configured(checkout.top, name))
     return [hook for hook in hooks if hook and not _is_switched_off(hook)]

@@ -104,9 +104,13 @@ class PrivateRepository:
             return []
         folder = files.checkout.common_dir / "hooks"
         links = [path for path in (folder, *folder.glob("*")) if path.is_symlink()]
-        linked = [Path(os.path.realpath(link)) for link in links if not files.checkout.is_redirected(link)]
-        scripts = [path for path in (*linked, Path(hook.source)) if not path_in_checkout(files.checkout, path)]
-        return [*files.sandbox.mount_scripts(scripts), Mount(self._git_dir, files.path / ".git", is_writable=True)]
+        scripts = [link for link in links if not path_in_checkout(files.checkout, link)]
+        # The copy of such a link names its real target.
+        mounts = [Mount(script, Path(os.path.realpath(script))) for script in scripts]
+        folder = Path(hook.source)  # of `core.hooksPath`
+        if folder.is_absolute() and not path_in_checkout(files.checkout, folder):
+            mounts.append(Mount(folder, folder))
+        return [*mounts, Mount(self._git_dir, files.path / ".git", is_writable=True)]
 
     def _read(self, name: str) -> str:
         return (read_small(self._git_dir / name) or b"").decode(errors="replace").strip()
@@ -172,17 +176,18 @@ class PrivateRepository:
 
     def _copy_missing_scripts(self, hook: CommitHook) -> None:
         """Copy the hook's files that only the user's checkout has, such as `.husky/_` or `lefthook-local.yml`."""
-        checkout = self.files.checkout
-        top = checkout.top
+        admission = self.files.admission
+        top = self.files.checkout.top
         sources = [file for file in top.iterdir() if MANAGER_FILES.search(file.name)]
-        if not hook.is_redirected:
+        if not hook.file or admission.admit(hook.file):  # through a committed link, `scripts` can be any files
             for script in hook.scripts:
                 sources += [top / script, *(top / script).rglob("*")]
         for source in filter(Path.is_file, sources):
             name = str(source.relative_to(top))
             copy = self.files.path / name
             is_missing = not os.path.lexists(copy) and not self.files.is_behind_link(name)
-            if is_missing and not checkout.is_redirected(source):
+            admitted = admission.admit(source) if is_missing else None
+            if admitted:
                 with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                     copy.parent.mkdir(parents=True, exist_ok=True)
-                    shutil.copy(source, copy)
+                    shutil.copy(admitted.real, copy)

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.repositories import commit_files, git, write_files
-from tests.integration.work.programs.sandbox.test_confinement import TOKEN, task
+from tests.integration.work.programs.sandbox.test_confinement import TOKEN, run, task
 
-from claudebench.base.machine.project import Project
+from claudebench.base.machine.project import Project, remember_readable
 from claudebench.errors import SettingsError
 from claudebench.work.presets.claude_code.sandbox import find_needs
 from claudebench.work.presets.sandbox.user_files import mount_user_files
@@ -80,6 +80,8 @@ LAYOUTS = {
 async def test_a_committed_link_reveals_nothing(backlog: Backlog, shop: Path, layout: str) -> None:
     """A hook reads no secret if the repository replaces a path of the user's setup with a link."""
     commit_script(shop, LAYOUTS[layout])
+    if layout == "an included link":
+        remember_readable(shop, [".env"])
     await backlog.add("echo new > result")
     await backlog.work("--sandbox")
     assert backlog.read("result") == "new"
@@ -99,12 +101,38 @@ async def test_a_skill_of_the_repository_mounts_nothing(backlog: Backlog, shop: 
     """An agent can read a skill that the user has linked into the checkout, but not the targets of its links."""
     write_files(shop, {"skill/SKILL.md": "skill"})
     commit_script(shop, "ln -s ~/.ssh skill/keys; mkdir -p ~/.claude/skills; ln -s ~/shop/skill ~/.claude/skills/shop")
-    mounts = mount_user_files(find_needs(backlog.home, ["claude"]))
     async with task(shop) as worktree:
         files = worktree.files
+        mounts = mount_user_files(find_needs(backlog.home, ["claude"]), files.admission)
         script = "cat ~/.claude/skills/shop/SKILL.md ~/.ssh/key 2> /dev/null"
         result = await files.run_shell(script, files.environment, 60, lambda _: None, mounts)
     assert result.output == "skill"
+
+
+async def test_a_repositorys_instructions_import_nothing(backlog: Backlog, shop: Path) -> None:
+    """If the user's instructions import a file of the checkout, that file's own imports are not mounted."""
+    commit_files(shop, {"AGENTS.md": "See @~/.ssh/key"})
+    write_files(backlog.home, {".claude/CLAUDE.md": "@~/shop/AGENTS.md"})
+    async with task(shop) as worktree:
+        mounts = mount_user_files(find_needs(backlog.home, ["claude"]), worktree.files.admission)
+    assert [mount.source.name for mount in mounts] == ["CLAUDE.md", "AGENTS.md"]
+
+
+async def test_included_packages_are_not_fetched_through_a_committed_link(backlog: Backlog, shop: Path) -> None:
+    """The user's link to a folder of packages is replaced with a copy only if the repository cannot redirect it."""
+    write_files(backlog.home, {"other/node_modules/key": "canary"})
+    commit_script(shop, "ln -s ~/other/node_modules packages; echo node_modules > .worktreeinclude")
+    (shop / "node_modules").symlink_to(shop / "packages")
+    async with task(shop, sandbox_read=("node_modules",)) as worktree:
+        assert "canary" not in await run(worktree, "cat node_modules/key")
+
+
+def test_a_readable_path_must_not_lead_through_a_sandboxs_link(backlog: Backlog, shop: Path) -> None:
+    """No link in a `sandbox_write` folder is followed, because a program may have left it."""
+    commit_script(shop, "mkdir ~/data; ln -s ~/.ssh ~/data/set; ln -s ~/data/set ~/set")
+    project = Project(target="main", sandbox_read=("~/set",), sandbox_write=(f"{backlog.home}/data",))
+    with pytest.raises(SettingsError, match="a sandbox controls"):
+        read_user_mounts(project, shop)
 
 
 def test_a_readable_path_must_not_lead_through_a_committed_link(shop: Path) -> None:
@@ -115,5 +143,5 @@ def test_a_readable_path_must_not_lead_through_a_committed_link(shop: Path) -> N
 
     commit_script(shop, "true")
 
-    with pytest.raises(SettingsError, match="a link that the repository controls"):
+    with pytest.raises(SettingsError, match="a link that the repository or a sandbox controls"):
         read_user_mounts(project, shop)

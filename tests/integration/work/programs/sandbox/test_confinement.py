@@ -156,7 +156,7 @@ async def test_an_included_link_fetches_no_other_folder(shop: Path) -> None:
     commit_files(shop, {".gitignore": "vendor\n", ".worktreeinclude": "vendor\n"})
     (shop / "vendor").symlink_to("packages")
     write_files(shop.parent, {"other/vendor/key": "canary"})
-    async with task(shop) as worktree:
+    async with task(shop, sandbox_read=("vendor",)) as worktree:
         await run(worktree, "rm vendor; ln -s ~/other/vendor packages")
         await worktree.repeat_setup(await worktree.snapshot())
         assert "canary" not in await run(worktree, "cat vendor/key")

@@ -10,6 +10,7 @@ import pytest
 from tests.support.tables import for_each_row
 
 import claudebench
+from claudebench.work.programs.sandbox.admission import FileAdmission
 from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
 from claudebench.work.programs.sandbox.policy import Mount
 from claudebench.work.programs.sandbox.registry_settings import list_files_with_credentials
@@ -45,7 +46,7 @@ class ToolHome:
 
     def access(self) -> SandboxAccess:
         """Return what a sandbox would get now."""
-        folders = ToolFolders(self.checkout, self.path.parent / "copies", (self.checkout,))
+        folders = ToolFolders(self.checkout, self.path.parent / "copies", FileAdmission(closed=(self.checkout,)))
         return find_tool_access(self.environment, folders)
 
     def visible(self, *names: str) -> list[str]:
@@ -129,7 +130,7 @@ def test_the_alias_of_a_version_stays_a_link(home: ToolHome, tmp_path: Path) -> 
     private.mkdir()
     script = f"cd {home.path}/.pyenv/versions && cat 3.13/os.py && ! touch 3.13/os.py && rm 3.13 && mkdir 3.13"
     for _ in range(2):
-        tree = SandboxFileTree([], private)
+        tree = SandboxFileTree([], private, FileAdmission())
         tree.add([Mount(private, home.path, is_writable=True), *home.access().mounts])
         assert subprocess.check_output(["bwrap", "--unshare-user", *tree.prepare(), "sh", "-c", script]) == b"code"
 
@@ -221,3 +222,29 @@ def test_git_keeps_its_global_settings(home: ToolHome) -> None:
         "url.https://c.example/.insteadof=c:",
     ]
     assert home.visible("ignore", "hooks/pre-commit", "work.gitconfig") == ["ignore", "hooks/pre-commit"]
+
+
+def test_an_installation_loses_its_credentials(home: ToolHome) -> None:
+    """Global settings and activation scripts inside a toolchain keep everything but their secrets."""
+    files = {
+        "conda/envs/other/conda-meta/state": '{"env_vars": {"OPENAI_API_KEY": "canary", "MODE": "kept"}}',
+        "conda/envs/other/etc/conda/activate.d/keys.sh": "export DB_PASSWORD='canary 1' MODE=kept",
+        "conda/.condarc": "channels:\n  - https://ada:canary@example.com/kept",
+        ".nvm/versions/node/v22/etc/npmrc": "//example.com/:_authToken=canary\nregistry=https://example.com/kept",
+        "venv/bin/postactivate": "export STRIPE_SECRET_KEY=canary; MODE=kept",
+        "venv/bin/activate.fish": "set -gx GH_TOKEN canary\nset -gx MODE kept",
+        "maven/conf/settings.xml": "<settings><servers><password>canary</password></servers>kept</settings>",
+        "scripts/.env": "API_TOKEN=canary\nMODE=kept",
+    }
+    for name, text in files.items():
+        home.write(name, text)
+    for name in ("conda/conda-meta/history", "conda/bin/conda", "maven/bin/m2.conf", "venv/bin/activate"):
+        home.write(name, "MODE=kept")
+    home.link("current", "conda")
+    home.set_path("current/bin", "venv/bin", "maven/bin", "scripts")
+
+    for name in (*files, "current/.condarc"):
+        text = home.copy_of(name).read_text()
+        assert "kept" in text, name
+        assert "canary" not in text, name
+    assert home.path / "venv/bin/activate" not in {mount.target for mount in home.access().mounts}
