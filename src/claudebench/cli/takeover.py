@@ -35,7 +35,7 @@ from claudebench.work.model import WorkerMetadata, is_taken_over, list_names, qu
 from claudebench.work.presets.unattended import resume_interactively
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted, find_sandbox_problem
-from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.programs.sandbox.server_route import connect_sandboxes
 from claudebench.work.review.repository import open_saved_repository
 from claudebench.work.runner.queues import SeriesQueues
 from claudebench.work.runner.takeover import hold
@@ -101,7 +101,7 @@ class TerminalTakeover:
         if submit:
             announce_sandbox(self._repository, self._client.url)
         elif self._repository.project.sandbox and not find_sandbox_problem():  # the setup and the conversation use it
-            require_closed_server(self._client.url)
+            connect_sandboxes(self._client.url)
         with ExitStack() as worktree_lock:
             takeover = self._take_over(worktree_lock)
             choice = TakeoverChoice.SUBMIT

@@ -64,7 +64,7 @@ class MovableProtocol(HttpProtocol):
     """An HTTP connection that can move to another process of the server between two requests.
 
     `choose(is_command)` returns the link to the process that should serve a request, or None for this process.
-    `received` comes from the previous process: one byte for `may_be_sandboxed`, then what it has read from the socket.
+    `received` is what the previous process has read from the socket.
     """
 
     def __init__(self, server: HttpServer, choose: Callable[[bool], PeerLink | None], received: bytes = b"") -> None:
@@ -75,9 +75,7 @@ class MovableProtocol(HttpProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        if self._received:  # the client's sandbox may have ended since the connection was accepted
-            self.may_be_sandboxed = bool(self._received[0])
-        super().data_received(self._received[1:])
+        super().data_received(self._received)
 
     def data_received(self, data: bytes) -> None:
         """Move the connection if `data` begins a request that another process should serve. Otherwise parse it."""
@@ -87,7 +85,7 @@ class MovableProtocol(HttpProtocol):
             is_command = bool(request["command"]) and not _MAIN_ONLY_COMMAND.search(data)
             stays_here = is_command and self._last_was_command  # consecutive commands use the same process
             channel = None if stays_here else self._choose(is_command)
-            if channel and channel.send(self.transport, bytes([self.may_be_sandboxed]) + data):
+            if channel and channel.send(self.transport, data):
                 return
             self._last_was_command = is_command
         super().data_received(data)
@@ -133,7 +131,7 @@ class PeerLink:
     def _receive(self) -> None:
         """Handle one datagram: a moved connection, the confirmation of one that we sent, or the ready signal."""
         with suppress(OSError):  # without a confirmation, the sender closes its copy as an idle connection
-            data, files, *_ = socket.recv_fds(self._socket, 1 + READ_BYTES_MAX, 1)
+            data, files, *_ = socket.recv_fds(self._socket, READ_BYTES_MAX, 1)
             for file in files:
                 os.set_inheritable(file, False)
                 create = partial(self._create_protocol, data)

@@ -10,7 +10,6 @@ from urllib.parse import parse_qsl, quote
 from weakref import WeakValueDictionary
 
 import msgspec
-from msgspec.structs import replace
 
 from claudebench.agents.domains.sessions.directory import SessionDirectory
 from claudebench.agents.domains.usage.counter import UsageCounter
@@ -86,8 +85,6 @@ class RequestRouter:
                 websocket.add_subprotocol_token(request)
             if b"authorization" in request.headers:
                 await self._access_control.check_sender(request, path)
-            elif request.protocol.may_be_sandboxed:
-                await request.protocol.trace_client()
             if request.method == "GET" and _is_stream(request, path):
                 await self._serve_stream(request, route.workspace, path)
                 return None
@@ -308,12 +305,14 @@ class RequestRouter:
         """Return the status. The user of the server also gets its data directory, in which clients find the token.
 
         That user also gets a proof that this server knows the token, which a client checks before it sends the token.
+        The store's addresses are for a worker, which closes them to its sandboxes.
         """
         if not self._access_control.is_own_user(request):
             return ALIVE
         folder = http.DATA_DIR_HEADER, quote(str(self._app.data_dir.path)).encode()
         proof = http.PROOF_HEADER, self._access_control.prove_operator_token(request)
-        return HttpResponse(ALIVE.status, ALIVE.body, (*ALIVE.headers, folder, proof))
+        store = http.STORE_HEADER, encode_json(self._app.store.list_tcp_addresses() if self._app.ready else [])
+        return HttpResponse(ALIVE.status, ALIVE.body, (*ALIVE.headers, folder, proof, store))
 
     async def _answer_health(self, app: App, request: HttpRequest) -> HttpResponse:
         """Return the health of the services. A caller without access gets the status only, for load balancers."""
@@ -322,10 +321,7 @@ class RequestRouter:
             identity = self._access_control.find_identity(request, "/health")
         health = await app.health(identity or OWN_AGENT)
         status = 200 if health.status != "unhealthy" else 503
-        response = HttpResponse(status, encode_json(health if identity else {"status": health.status}))
-        if request.protocol.may_be_sandboxed and app.store.is_open:  # `work --sandbox` then stops
-            return replace(response, headers=(*response.headers, http.OPEN_STORE_HEADER))
-        return response
+        return HttpResponse(status, encode_json(health if identity else {"status": health.status}))
 
 
 def _run_command(

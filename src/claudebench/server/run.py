@@ -24,6 +24,7 @@ import uvloop
 
 from claudebench import __version__
 from claudebench.base.machine.build import running_build
+from claudebench.base.machine.sandbox_listener import name_sandbox_listener
 from claudebench.base.secrets.redaction import masked
 from claudebench.base.settings import user_file
 from claudebench.core.store.datadir import DataDir
@@ -110,10 +111,13 @@ def run(
         log.move_to(settings.log_file)
     settings = _fit_file_limit(settings)
     with contextlib.ExitStack() as closing:
-        listener = None
+        listeners = []
         if not child:  # a child receives its connections from the main process
             listener = closing.enter_context(_inherit_listener(settings) or _listen(settings))
-        uvloop.run(_serve(App(settings, child=child), listener, log, on_ready, on_stop, json=json))
+            listeners.append(listener)
+            if for_sandboxes := _listen_for_sandboxes(listener):
+                listeners.append(closing.enter_context(for_sandboxes))
+        uvloop.run(_serve(App(settings, child=child), listeners, log, on_ready, on_stop, json=json))
 
 
 def _fit_file_limit(settings: Settings) -> Settings:
@@ -151,10 +155,14 @@ def _fit_file_limit(settings: Settings) -> Settings:
 
 
 async def _serve(
-    app: App, listener: socket.socket | None, log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
+    app: App, listeners: list[socket.socket], log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
 ) -> None:
-    """Start the app and the HTTP server, report when they are ready, and stop both after a signal or an error."""
+    """Start the app and the HTTP server, report when they are ready, and stop both after a signal or an error.
+
+    The first of `listeners` is the TCP listener. A child process has none.
+    """
     settings = app.settings
+    listener = listeners[0] if listeners else None
     router = RequestRouter(app)
     server = HttpServer(router.answer, router.http_connections, settings)
     processes = ProcessGroup(app, server)
@@ -174,7 +182,7 @@ async def _serve(
         # another server; an error would block their tool calls.
         if (settings.log_file and not settings.redis_url) or settings.trusted_proxies:
             await asyncio.wait((starting,))
-        await server.serve(listener)
+        await server.serve(listeners)
 
     starting = asyncio.create_task(processes.start())
     serving = asyncio.create_task(serve())
@@ -281,6 +289,21 @@ def _listen(settings: Settings) -> socket.socket:
             f"or type: claudebench up --detach --{name} {example}"
         ) from None
     return listener
+
+
+def _listen_for_sandboxes(tcp_listener: socket.socket) -> socket.socket | None:
+    """Return the socket on which only task tokens are accepted, or None if this machine cannot provide it."""
+    if os.uname().sysname != "Linux":
+        return None
+    address, port, *_ = tcp_listener.getsockname()
+    name = name_sandbox_listener(address, port)
+    try:
+        return socket.create_server(name, family=socket.AF_UNIX, backlog=BACKLOG)
+    except OSError as error:
+        structlog.get_logger("claudebench").warning(
+            "this server has no listener for sandboxes", socket=f"@{name[1:]}", reason=os.strerror(error.errno or 0)
+        )
+        return None
 
 
 def _url(settings: Settings, listener: socket.socket) -> str:

@@ -71,7 +71,6 @@ class ServerStore:
     blocking: Connection
     durability: str
     durability_flaw: DurabilityFlaw | None
-    is_open: bool  # whether any local program can use the store
     halts_file: Path | None  # where the main process keeps a copy of the halts
 
     def __init__(self, settings: Settings, data_dir: DataDir, child: ChildSpec | None) -> None:
@@ -81,6 +80,7 @@ class ServerStore:
         self._data_dir = data_dir
         self._child = child
         self._embedded: EmbeddedStore | None = None
+        self._unused_ports: list[int] = []  # TCP ports of a store that this server reaches through a Unix socket
         self.reserve = DiskReserve(data_dir.path)
 
     async def start(
@@ -115,7 +115,8 @@ class ServerStore:
         infos = await read_infos(self.connection)
         self.durability = describe_loss(self._settings, infos)
         self.durability_flaw = find_durability_flaw(self._settings, infos)
-        self.is_open = _is_open(address, infos)
+        if address.socket:
+            self._unused_ports = [int(info["tcp_port"]) for info in infos if info.get("tcp_port", "0") != "0"]
         if self.durability_flaw is DurabilityFlaw.NO_AOF:
             log.warning(NO_AOF, fix="set appendonly to yes in the store")
         await check_schema_version(self.connection)
@@ -193,6 +194,10 @@ class ServerStore:
         """The age of the oldest change that a power loss would destroy; None for an external store."""
         return self._embedded.sync_behind_s if self._embedded else None
 
+    def list_tcp_addresses(self) -> list[tuple[str, int]]:
+        """Return the hosts and ports at which a program could use the store, and so bypass the server."""
+        return [*self.connection.address.list_tcp_addresses(), *(("localhost", port) for port in self._unused_ports)]
+
     def disk_problem(self) -> str:
         """Return why writes may not reach the disk, and what to do; or ''."""
         store = self._embedded
@@ -207,12 +212,6 @@ class ServerStore:
                 "them. Check whether another program keeps the disk busy."
             )
         return ""
-
-
-def _is_open(address: StoreAddress, infos: list[dict[str, str]]) -> bool:
-    """Return whether the store accepts TCP connections without a password or a client certificate."""
-    has_port = not address.socket or any(info.get("tcp_port", "0") != "0" for info in infos)
-    return has_port and not (address.password or address.ssl_certfile)
 
 
 def open_data_dir(data_dir: DataDir, closing: AsyncExitStack, *, lock: bool) -> ServerTokens:

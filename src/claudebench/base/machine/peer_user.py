@@ -30,7 +30,6 @@ UNKNOWN_USER = -1
 # TCP states, as Linux numbers them.
 ESTABLISHED = 1
 SYN_SENT = 2
-HALF_CLOSED = (4, 5)  # FIN_WAIT1 and FIN_WAIT2
 CLOSED = b"\x07"
 # The option whose first byte is the state of a connection (TCP_CONNECTION_INFO on macOS), and its value while open.
 TCP_STATE = (getattr(socket, "TCP_INFO"), b"\x01") if hasattr(socket, "TCP_INFO") else (0x106, b"\x04")  # noqa: B009
@@ -98,34 +97,15 @@ def find_peer_user(connection: ConnectedSocket) -> int | None:
     return owner.user if is_known else UNKNOWN_USER
 
 
-def find_peer_inode(connection: ConnectedSocket) -> int | None:
-    """Return the inode of the socket at the other end of a loopback connection, or None if it is closed."""
-    try:
-        owner = _find_owner(connection)
-        if not owner or _is_closed(connection):  # another socket can have the peer's port by now
-            return None
-    except (OSError, ValueError):
-        return None
-    # If the kernel finds no connection, it reports a socket that listens on the peer's port.
-    return owner.inode if owner.inode and owner.state in {ESTABLISHED, *HALF_CLOSED} else None
-
-
 def find_server_user(connection: ConnectedSocket) -> int | None:
     """Return the id of the user whose process received a connection, or -1 if the system does not report it.
 
-    The result is None if no process of this machine received it, but another machine or a container. In a sandbox,
-    it is also None for all other users.
+    The result is None if no process of this machine received it, but another machine or a container.
     """
     try:
         owner = _find_owner(connection)
     except (OSError, ValueError):
         return UNKNOWN_USER
-    if owner and owner.user != os.geteuid():
-        from claudebench.base.machine.sandboxes import is_in_sandbox  # noqa: PLC0415 - hooks must start quickly
-
-        # There, root looks like any other user. The worker has checked the server, and only a task token is at stake.
-        if owner.user == _overflow_user() and is_in_sandbox():
-            return None
     return owner.user if owner else None
 
 
@@ -139,7 +119,7 @@ def find_peer_process(connection: ConnectedSocket) -> int | None:
     """
     peer = _endpoint(connection.getpeername())
     local = _endpoint(connection.getsockname())
-    if not _is_own_address(peer):
+    if not is_own_address(peer):
         return None
     if hasattr(socket, "AF_NETLINK"):
         owner = _query_kernel(peer, local)
@@ -156,7 +136,7 @@ def find_peer_process(connection: ConnectedSocket) -> int | None:
     return pid
 
 
-def _is_own_address(peer: Endpoint) -> bool:
+def is_own_address(peer: Endpoint) -> bool:
     """Return whether an address belongs to this machine, by trying to bind a socket to it."""
     with socket.socket(_family(peer), socket.SOCK_DGRAM) as probe:
         try:

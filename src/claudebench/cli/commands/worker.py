@@ -35,7 +35,7 @@ from claudebench.work.presets.unattended import (
     wrap_command,
 )
 from claudebench.work.programs.program import Unguarded
-from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.programs.sandbox.server_route import connect_sandboxes
 from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
 from claudebench.work.runner.project.sandbox_choice import (
@@ -212,7 +212,7 @@ def work(
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
     if worker_options.sandbox:
-        require_closed_server(client.url)
+        connect_sandboxes(client.url)
     prefix = worktree_prefix(client.workspace, agent_names)
     plan = _create_plan(worker_options, programs, agent_names)
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs, forge)

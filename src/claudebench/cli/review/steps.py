@@ -27,7 +27,7 @@ from claudebench.work.git.failures import explain_failure
 from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld, TargetMissing
 from claudebench.work.model import list_names
-from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.programs.sandbox.server_route import connect_sandboxes
 from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review import decisions, overview
 from claudebench.work.review.lost_merges import report_lost_merges
@@ -87,7 +87,7 @@ def announce_sandbox(repository: Repository, server_url: str) -> None:
     """Say so if the repository's programs run in the sandbox. Raises `SettingsError` if it cannot start."""
     if repository.project.sandbox:
         require_sandbox(repository.project, repository.checkout.main)
-        require_closed_server(server_url)
+        connect_sandboxes(server_url)
         output.print_note(SANDBOX_ON)
 
 

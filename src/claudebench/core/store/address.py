@@ -121,6 +121,12 @@ class StoreAddress:
         """Return the plain address of one node, with the same credentials."""
         return replace(self, host=host, port=port, kind="plain", seeds=(), service="")
 
+    def list_tcp_addresses(self) -> list[tuple[str, int]]:
+        """Return the hosts and ports in the URL, and those of the primaries that connections have found."""
+        if self.socket:
+            return []
+        return [(self.host, self.port), *self.seeds, *self.nodes]
+
     @cached_property
     def tls_context(self) -> ssl.SSLContext | None:
         """The certificates for `rediss`. Raises `SettingsError` if a file cannot be used."""
@@ -163,6 +169,7 @@ class StoreAddress:
             login = (self.sentinel_username, self.sentinel_password)
             sentinels = Sentinels(self.seeds, self.service, *login, self.tls_context, self.explain)
             host, port = await follow_primary(sentinels, socket)
+            self.nodes[:] = [(host, port)]
         elif self.kind == "cluster":
             host, port = random.choice(self.nodes or self.seeds)  # noqa: S311 - any node receives all messages
         if self.socket:

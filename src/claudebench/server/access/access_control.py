@@ -1,5 +1,7 @@
 """Finds out who sends a request: the user of the server, the holder of a token, or a browser that has signed in.
 
+On the listener for sandboxes, only a task token is accepted.
+
 Refused requests are recorded as events of the type `security.access_denied`. A connection whose token stops being valid
 is closed within two seconds, so that its stream or its waiting call ends too.
 """
@@ -22,7 +24,7 @@ from claudebench.base.machine.member_token import prove_token
 from claudebench.base.settings import read_networks
 from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
-from claudebench.core.domains.members.task_tokens import TaskTokens
+from claudebench.core.domains.members.task_tokens import TASK_PREFIX, TaskTokens
 from claudebench.errors import Unauthorized, Unavailable
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.agent_barrier import UNKNOWN_SESSION, find_calling_session
@@ -47,10 +49,9 @@ CHECK_EVERY_S = 1.0
 PERSON_ROLES = ROLES["person"]  # the roles that have a human's rights, such as approving a tool call
 UNCHECKED = (b"", UNKNOWN_SESSION)  # a connection whose sender was not checked counts as an agent
 LOCAL_PROXIES = read_networks("127.0.0.1,::1")  # trusted by default on a shared server
-MAY_BE_SANDBOXED = (
-    "a sandbox of `claudebench work` is running, and this connection cannot be traced to a program outside it; "
-    "send a token as 'Authorization: Bearer TOKEN'. In the sandbox, an agent has one in CLAUDEBENCH_TOKEN; outside, "
-    "use the file token of the server's data directory, or hook-token for hooks and MCP"
+NEEDS_TASK_TOKEN = (
+    "a sandbox of `claudebench work` can use only its task's token; "  # noqa: S105 - a message
+    "send the value of CLAUDEBENCH_TOKEN as 'Authorization: Bearer TOKEN'. A setup or a check has no such token"
 )
 
 
@@ -87,7 +88,7 @@ class AccessControl:
         proxies = self._proxies
         if is_shared and not proxies:
             proxies = LOCAL_PROXIES
-        if proxies:
+        if proxies and not request.protocol.is_sandboxed:
             with suppress(ValueError):
                 # Only the last entry comes from the proxy; a client can forge the others. A loopback address is
                 # ignored, because it means the proxy's machine and not this one.
@@ -117,7 +118,7 @@ class AccessControl:
         """
         closed = request.connection.closed
         header = request.headers[b"authorization"]
-        if not self._app.ready:
+        if not self._app.ready or request.protocol.is_sandboxed:
             return
         checked_header, _ = self._checked_senders.get(closed, UNCHECKED)
         if checked_header == header:
@@ -153,12 +154,13 @@ class AccessControl:
         """
         headers = request.headers
         user = request.peer_user
-        identity = self._find_session(request) if b"cookie" in headers else None
+        if request.protocol.is_sandboxed:
+            identity: Identity | None = self._find_task(request, path)
+        else:
+            identity = self._find_session(request) if b"cookie" in headers else None
         has_credential = identity or b"authorization" in headers
         if not identity:
             identity = self._policy.authenticate(headers, path, user, request.address)
-            if request.protocol.may_be_sandboxed and not headers.get(b"authorization"):
-                raise Unauthorized(MAY_BE_SANDBOXED, reason="token", about="token")
             # An agent that sends a user's token still has only an agent's rights. A browser session is exempt, because
             # an agent may have opened the browser for the user.
             if identity.role in PERSON_ROLES:
@@ -175,16 +177,20 @@ class AccessControl:
             self._connections_to_recheck[request.connection.closed] = request, path, identity
         return identity
 
+    def _find_task(self, request: HttpRequest, path: str) -> Identity:
+        """Return the identity in a sandbox's task token. Any other credential is refused, valid or not."""
+        _, _, token = request.headers.get(b"authorization", b"").decode("latin-1").partition(" ")
+        if token.startswith(TASK_PREFIX):
+            identity = self._policy.authenticate(request.headers, path, None, request.address)
+            if identity.task:
+                return identity
+        raise Unauthorized(NEEDS_TASK_TOKEN, reason="token", about="token")
+
     def _find_session(self, request: HttpRequest) -> Identity | None:
         """Return the identity of the request's browser session, or None if it has none."""
         is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
-        identity = self._browser_sessions.find_identity(
-            request.headers, _direct_user(request), is_read=is_read, may_be_sandboxed=request.protocol.may_be_sandboxed
-        )
+        identity = self._browser_sessions.find_identity(request.headers, _direct_user(request), is_read=is_read)
         if not identity:
-            return None
-        # A browser behind `ssh -L` looks like a sandbox with its cookie. Only the page's key gives these roles.
-        if request.protocol.may_be_sandboxed and not is_read and identity.role not in PERSON_ROLES:
             return None
         is_local = not identity.member and self.is_own_user(request)
         return replace(identity, address="" if is_local else request.address)
@@ -220,7 +226,7 @@ class AccessControl:
 
     def is_own_user(self, request: HttpRequest) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
-        return not request.protocol.may_be_sandboxed and self._policy.is_own_user(request.headers, request.peer_user)
+        return self._policy.is_own_user(request.headers, request.peer_user)
 
     def prove_operator_token(self, request: HttpRequest) -> bytes:
         """Return a proof that this server knows the operator token, or b'' while it starts.
@@ -254,11 +260,11 @@ class AccessControl:
 
     async def log_in(self, request: HttpRequest) -> HttpResponse:
         """Use up a login code, and return the page that starts a browser session. An invalid code gets a 401 page."""
+        self._refuse_sandbox(request)
         code = dict(parse_qsl(request.query.decode("latin-1"))).get("code")
         if not code:
             return sign_in_pages.refused_page(request.headers)  # its script sends a code that is in the fragment
-        is_traceable = self.is_own_user(request) and await request.protocol.is_client_outside()
-        session = self._browser_sessions.start(code, _direct_user(request), is_traceable=is_traceable)
+        session = self._browser_sessions.start(code, _direct_user(request))
         if not session or not await self._app.services[Servers].change_login_codes("take", code):
             error = Unauthorized("this link is valid once, for a short time; create a new one with: claudebench open")
             self.record_denied(error, "token", request)
@@ -274,11 +280,18 @@ class AccessControl:
 
     async def log_out(self, request: HttpRequest) -> HttpResponse:
         """End the browser's session on all servers, and delete its cookie."""
+        self._refuse_sandbox(request)
         headers = request.headers
         for cookie in set(read_cookies(headers)):
             if identity := self._browser_sessions.read_identity(cookie, _direct_user(request)):
                 await self._app.services[Members].change_sign_in("end", identity, session_id(cookie))
         return HttpResponse(200, b"{}", ((b"set-cookie", f"{cookie_name(headers)}=; Path=/; Max-Age=0".encode()),))
+
+    def _refuse_sandbox(self, request: HttpRequest) -> None:
+        if request.protocol.is_sandboxed:
+            error = Unauthorized(NEEDS_TASK_TOKEN, reason="token", about="token")
+            self.record_denied(error, "token", request)
+            raise error
 
     def record_denied(self, error: ClaudeBenchError, kind: str, request: HttpRequest) -> None:
         """Record a refused request as a security event. `kind` is what was wrong: `host`, `origin` or `token`."""

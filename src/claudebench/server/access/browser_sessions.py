@@ -32,7 +32,6 @@ PHONE_CODE_WITHIN_S = 300
 PHONE_SESSION_S = 7 * 24 * 3600
 KEY_HEADER = b"claudebench-session-key"
 ROOT = 0  # the user id
-TRACEABLE = "t"  # begins the id of a session whose browser was traced to a process outside all sandboxes
 
 
 class BrowserSession(NamedTuple):
@@ -65,18 +64,16 @@ class BrowserSessions:
         """
         return self._issue("code", PHONE_CODE_WITHIN_S if identity.is_phone else CODE_WITHIN_S, user, identity)
 
-    def start(self, code: str, user: int | None, *, is_traceable: bool = False) -> BrowserSession | None:
+    def start(self, code: str, user: int | None) -> BrowserSession | None:
         """Return a new session, or None if the code is forged or expired, or another local user requested it."""
         if not (identity := self.read_identity(code, user, "code")):
             return None
         valid_s = PHONE_SESSION_S if identity.is_phone else SESSION_S
         _member, _expires, owner, *_ = code.split(".")
-        cookie = self._issue("cookie", valid_s, user if owner else None, identity, TRACEABLE if is_traceable else "")
+        cookie = self._issue("cookie", valid_s, user if owner else None, identity)
         return BrowserSession(cookie, self._sign("key", cookie), valid_s, identity)
 
-    def find_identity(
-        self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool, may_be_sandboxed: bool = False
-    ) -> Identity | None:
+    def find_identity(self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool) -> Identity | None:
         """Return the identity of the session of a request, or None if there is no session or also a token.
 
         Browsers send cookies with requests that other pages cause. They add the Origin header to changes and
@@ -87,8 +84,6 @@ class BrowserSessions:
         for cookie in read_cookies(headers):
             identity = self.read_identity(cookie, user)
             if identity and self._is_active(session_id(cookie)):
-                if may_be_sandboxed and session_id(cookie).startswith(TRACEABLE):
-                    continue  # the browser has sent its cookie to a sandbox's port
                 has_key = hmac.compare_digest(headers.get(KEY_HEADER, b""), self._sign("key", cookie).encode())
                 keeps_role = is_read or has_key or identity.role == "viewer"
                 return identity if keeps_role else msgspec.structs.replace(identity, role="agent")
@@ -104,12 +99,12 @@ class BrowserSessions:
             return None
         return msgspec.json.decode(urlsafe_b64decode(identity + "=="), type=Identity)
 
-    def _issue(self, purpose: str, valid_s: int, user: int | None, identity: Identity, id_prefix: str = "") -> str:
+    def _issue(self, purpose: str, valid_s: int, user: int | None, identity: Identity) -> str:
         """Return a signed code or cookie that contains the identity."""
         encoded = urlsafe_b64encode(msgspec.json.encode(identity)).decode().rstrip("=")
         expires = int(self._clock()) + valid_s
         owner = "" if user is None else user
-        content = f"{identity.member}.{expires}.{owner}.{encoded}.{id_prefix}{secrets.token_hex(8)}"
+        content = f"{identity.member}.{expires}.{owner}.{encoded}.{secrets.token_hex(8)}"
         return f"{content}.{self._sign(purpose, content)}"
 
     def _sign(self, purpose: str, content: str) -> str:

@@ -29,7 +29,7 @@ POSITION_HEADER = b"claudebench-position"
 TRACE_HEADER = b"claudebench-trace"
 DEGRADED_HEADER = b"claudebench-degraded"
 DATA_DIR_HEADER = b"claudebench-data-dir"
-OPEN_STORE_HEADER = (b"claudebench-open-store", b"true")
+STORE_HEADER = b"claudebench-store-addresses"
 PROOF_HEADER = b"claudebench-token-proof"
 encode_json = msgspec.json.Encoder().encode
 
@@ -46,13 +46,7 @@ class RequestSource(Protocol):
     """The connection on which a request arrives."""
 
     transport: asyncio.Transport
-    may_be_sandboxed: bool
-
-    async def trace_client(self) -> None:
-        """Clear `may_be_sandboxed` if the client is outside all sandboxes."""
-
-    async def is_client_outside(self) -> bool:
-        """Return whether the client can be traced to a process outside all sandboxes."""
+    is_sandboxed: bool  # it came through the listener for sandboxes
 
     async def wait_for_body(self, request: HttpRequest, *, send_continue: bool) -> None:
         """Wait until more of the body has arrived, or the request has failed."""

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from collections import deque
+from contextlib import ExitStack
 from contextvars import Context
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Literal, cast
@@ -27,11 +29,9 @@ from claudebench.server.transports.http import (
     encode_response,
     problem_response,
 )
-from claudebench.server.transports.sandbox_barrier import SandboxBarrier
 
 if TYPE_CHECKING:
-    import socket
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Sequence
 
     from claudebench.base.settings import Settings
     from claudebench.server.transports.connections import HttpConnections
@@ -51,6 +51,7 @@ KEEP_ALIVE_S = 75.0  # includes the time to read a response
 LINGER_S = 2.0
 LINGER_BYTES_MAX = 16 * 2**20
 DRAIN_S = 8.0
+SANDBOX_ADDRESS = "127.0.0.1"  # a sandbox runs on this machine
 _warn = ThrottledLog.to_log("warning")
 
 
@@ -75,7 +76,6 @@ class HttpServer:
     ) -> None:
         self.answer = answer
         self.connections = connections
-        self.sandbox_barrier = SandboxBarrier()
         self.timeouts_s: dict[Phase, float] = {
             "head": settings.timeouts.request_headers_s,
             "body": settings.timeouts.request_body_s + UNREAD_BODY_S,
@@ -104,17 +104,14 @@ class HttpServer:
         for protocol, _ in outbox:
             protocol.end_request()
 
-    async def serve(self, listener: socket.socket | None) -> None:
-        """Accept connections until `stopping` is set. Then close the listener, and give requests 8 s to finish."""
+    async def serve(self, listeners: Sequence[socket.socket]) -> None:
+        """Accept connections until `stopping` is set. Then close the listeners, and give requests 8 s to finish."""
         loop = asyncio.get_running_loop()
-        accepting = None
-        if listener:
-            accepting = await loop.create_server(self.create_protocol, sock=listener, backlog=BACKLOG)
-        try:
+        with ExitStack() as accepting:
+            for listener in listeners:
+                server = await loop.create_server(self.create_protocol, sock=listener, backlog=BACKLOG)
+                accepting.callback(server.close)
             await self.stopping.wait()
-        finally:
-            if accepting:
-                accepting.close()
         await asyncio.sleep(0)  # connections that were just accepted get their protocol
         for protocol in list(self.protocols.values()):
             protocol.close_if_idle()
@@ -156,14 +153,16 @@ class HttpProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Identify the client, count the connection towards the limit, and start the timeout for its first request."""
         self.transport = cast("asyncio.Transport", transport)
-        peer = transport.get_extra_info("peername")
-        self._address = str(peer[0]) if peer else "-"
-        # This comes first: if the last sandbox has ended by now, its sockets are closed and have no user.
-        is_barrier_active = self._server.sandbox_barrier.is_active()
-        self._user = find_peer_user(transport.get_extra_info("socket"))
+        own_end = transport.get_extra_info("socket")
+        self.is_sandboxed = own_end.family == socket.AF_UNIX  # the only such listener is the one for sandboxes
+        if self.is_sandboxed:
+            self._address = SANDBOX_ADDRESS
+            self._user = None
+        else:
+            peer = transport.get_extra_info("peername")
+            self._address = str(peer[0]) if peer else "-"
+            self._user = find_peer_user(own_end)
         self.is_own_user = self._user == os.geteuid()
-        self.may_be_sandboxed = is_barrier_active and self.is_own_user
-        self._is_traced = False
         server = self._server
         closed = self._loop.create_future()
         self._connection = ClientConnection(closed, partial(server.connections.begin_wait, closed))
@@ -267,16 +266,6 @@ class HttpProtocol(asyncio.Protocol):
         self._advance()  # resumes reading, now that the caller has taken the buffered part
         request.body_waiter = self._loop.create_future()
         await request.body_waiter
-
-    async def trace_client(self) -> None:
-        """Clear `may_be_sandboxed` if the client is outside all sandboxes. Only the first call searches for it."""
-        if not self._is_traced:
-            self._is_traced = True
-            self.may_be_sandboxed = not await self.is_client_outside()
-
-    async def is_client_outside(self) -> bool:
-        """Return whether the client can be traced to a process outside all sandboxes."""
-        return await self._server.sandbox_barrier.is_outside(self.transport)
 
     def hand_over(self, stream: asyncio.Protocol) -> asyncio.Transport:
         """Give the socket to a WebSocket or event stream. The HTTP timeouts and limits then no longer apply."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 import os
 import socket
 import subprocess
+import sys
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
-from claudebench.base.machine import sandboxes
 from claudebench.server.access import agent_barrier
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-pytestmark = pytest.mark.skipif(not sandboxes.IS_LINUX, reason="needs /proc")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 
 
 class CopiedSocket(NamedTuple):
@@ -49,16 +49,6 @@ def copied() -> Iterator[CopiedSocket]:
         subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[client.fileno()]) as child,
     ):
         yield CopiedSocket(client, accepted, child)
-
-
-@pytest.mark.skipif(sandboxes.is_in_sandbox(), reason="runs in a sandbox")
-def test_a_worker_stays_outside_the_sandbox(copied: CopiedSocket, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its connection is traced to it, although a child with a copy ends during the search."""
-    inode = os.fstat(copied.client.fileno()).st_ino
-    step = copied.end_child_after(sandboxes._read_open_files, lambda links: f"socket:[{inode}]" in links)
-    monkeypatch.setattr(sandboxes, "_read_open_files", step)
-
-    assert sandboxes.find_outside_sockets({inode}) == {inode}
 
 
 def test_a_person_is_not_taken_for_an_agent(copied: CopiedSocket, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -65,7 +65,7 @@ async def test_a_request_leaves_no_cycles(tmp_path: Path) -> None:
         settings = load(data_dir=tmp_path)
         router = RequestRouter(App(settings))
         server = HttpServer(router.answer, router.http_connections, settings)
-        serving = asyncio.create_task(server.serve(listener))
+        serving = asyncio.create_task(server.serve([listener]))
         async with RawClient(f"http://127.0.0.1:{listener.getsockname()[1]}") as client:
             await _send_requests(client)
             with count_garbage() as garbage:

@@ -102,7 +102,7 @@ async def our_server(wait_s: float = 20) -> AsyncIterator[EchoServer]:
     server = HttpServer(answer, HttpConnections(1000), load())
     server.timeouts_s |= {"head": wait_s, "idle": wait_s}
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
-    serving = asyncio.create_task(server.serve(echo.listener))
+    serving = asyncio.create_task(server.serve([echo.listener]))
     try:
         yield echo
         await eventually(lambda: not (server.protocols or server.tasks))

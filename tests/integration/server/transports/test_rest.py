@@ -299,7 +299,7 @@ async def starting_server(folder: Path) -> AsyncIterator[RawClient]:
     router = RequestRouter(App(settings))
     server = HttpServer(router.answer, router.http_connections, settings)
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        serving = asyncio.create_task(server.serve(listener))
+        serving = asyncio.create_task(server.serve([listener]))
         async with RawClient(f"http://127.0.0.1:{listener.getsockname()[1]}") as client:
             yield client
         server.stopping.set()

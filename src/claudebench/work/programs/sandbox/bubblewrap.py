@@ -13,8 +13,6 @@ from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.git import absolute_search_paths
-from claudebench.base.machine.sandboxes import register_sandbox, sandbox_mark
-from claudebench.work.programs.sandbox.ports import PortRules, open_port_rules
 from claudebench.work.programs.sandbox.remedies import advise_installation, advise_on_namespaces
 
 if TYPE_CHECKING:
@@ -57,13 +55,11 @@ class ConfinedCommand(NamedTuple):
     arguments: Sequence[str]
     environment: Mapping[str, str]
     start_file: int
-    registration: int
-    port_rules: PortRules | None
 
     @property
     def descriptors(self) -> tuple[int, ...]:
         """The open files to pass on. The program in the sandbox gets none of them."""
-        return self.start_file, self.registration, *(self.port_rules or ())
+        return (self.start_file,)
 
     @property
     def has_started(self) -> bool:
@@ -80,21 +76,17 @@ def confine(
     if not bubblewrap:
         raise SandboxNotStarted(str(find_sandbox_problem() or ""))
     capabilities = ROOT_CAPABILITIES if os.geteuid() == 0 else ()
-    with TemporaryFile() as start_file, register_sandbox() as registration, open_port_rules() as port_rules:
-        ruleset = str(port_rules.ruleset) if port_rules else ""
-        seccomp = ("--seccomp", str(port_rules.seccomp)) if port_rules else ()
+    with TemporaryFile() as start_file:
         assignments = [f"{name}={value}" for name, value in environment.items()]
-        fields = [str(sandbox_mark()), ruleset, str(directory), *assignments]
+        fields = [str(directory), *assignments]
         start_file.write(os.fsencode("\0".join(fields)))
         start_file.flush()
         entry = (os.path.realpath(sys.executable), "-P", "-S", ENTRY_INSIDE, str(start_file.fileno()))
         mounts = (*mount_options, "--ro-bind", str(ENTRY), ENTRY_INSIDE)
         yield ConfinedCommand(
-            arguments=(bubblewrap, *ISOLATION, *capabilities, *seccomp, *mounts, "--", *entry, *command),
+            arguments=(bubblewrap, *ISOLATION, *capabilities, *mounts, "--", *entry, *command),
             environment=python_environment(),
             start_file=start_file.fileno(),
-            registration=registration,
-            port_rules=port_rules,
         )
 
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import ctypes
 import os
-import resource
 import signal
 import sys
 from contextlib import suppress
@@ -21,22 +20,15 @@ END_WITHIN_S = 10  # as in the supervisor
 NOT_FOUND = 127
 NOT_EXECUTABLE = 126
 ALL_OTHER_PROCESSES = -1
-LANDLOCK_CREATE_RULESET = 444
-LANDLOCK_RESTRICT_SELF = 446
-LANDLOCK_SCOPE_ABSTRACT_UNIX_SOCKET = 1
-RLIMIT_LOCKS = 10
 KEYCTL = {"x86_64": 250, "aarch64": 219}
 KEYCTL_JOIN_SESSION_KEYRING = 1
 
 
 def main(start_file: int, command: list[str]) -> int:
     """Run the program, end what it leaves behind, and return its exit code as a shell would."""
-    mark, port_ruleset, directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
+    directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
     environment = dict(assignment.split(b"=", 1) for assignment in assignments)
-    resource.setrlimit(RLIMIT_LOCKS, (int(mark), int(mark)))  # for the server; see base/machine/sandboxes.py
     _leave_user_session()
-    if port_ruleset and ctypes.CDLL(None).syscall(LANDLOCK_RESTRICT_SELF, int(port_ruleset), 0) < 0:  # see ports.py
-        sys.exit("Landlock cannot protect the server's port")
     os.ftruncate(start_file, 0)
     _close_inherited_files()
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # process 1 receives only the signals that it handles
@@ -52,14 +44,9 @@ def main(start_file: int, command: list[str]) -> int:
 
 
 def _leave_user_session() -> None:
-    """Give up what no mount hides: abstract sockets such as X11's (from Linux 6.12), and the session's keyring."""
-    system_call = ctypes.CDLL(None).syscall
-    scopes_only = (ctypes.c_uint64 * 3)(0, 0, LANDLOCK_SCOPE_ABSTRACT_UNIX_SOCKET)
-    ruleset = system_call(LANDLOCK_CREATE_RULESET, scopes_only, ctypes.sizeof(scopes_only), 0)
-    if ruleset >= 0:
-        system_call(LANDLOCK_RESTRICT_SELF, ruleset, 0)
+    """Give up the session's keyring, which no mount hides."""
     if keyctl := KEYCTL.get(os.uname().machine):
-        system_call(keyctl, KEYCTL_JOIN_SESSION_KEYRING, None)
+        ctypes.CDLL(None).syscall(keyctl, KEYCTL_JOIN_SESSION_KEYRING, None)
 
 
 def _close_inherited_files() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import os
 import socket
 import sys
@@ -24,11 +23,10 @@ from claudebench.work.merge_queue.checking.checker import CheckRequest
 from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.repository import open_repository
-from claudebench.work.programs.sandbox import bubblewrap, caches, ports, user_paths
-from claudebench.work.programs.sandbox.entry import LANDLOCK_CREATE_RULESET
+from claudebench.work.programs.sandbox import bubblewrap, caches, server_route, user_paths
 from claudebench.work.programs.sandbox.policy import Mount
 from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
-from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.programs.sandbox.server_route import connect_sandboxes
 from claudebench.work.programs.sandbox.user_paths import read_user_mounts
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -51,7 +49,6 @@ DELETE_MOUNTED_DOT_GIT = (
     "/usr/bin/unlink /proc/self/fd/7/.git 7< ."
 )
 TOKEN = ".local/share/claudebench/token"
-LANDLOCK_WITH_SCOPES = 6
 
 
 @pytest.fixture
@@ -299,11 +296,9 @@ async def test_the_first_process_cannot_be_replaced(shop: Path) -> None:
 
 async def test_abstract_sockets_are_closed(shop: Path) -> None:
     """A program cannot connect to an abstract socket outside, such as the desktop's."""
-    if ctypes.CDLL(None).syscall(LANDLOCK_CREATE_RULESET, None, 0, 1) < LANDLOCK_WITH_SCOPES:
-        pytest.skip("this kernel cannot close abstract sockets")
     with socket.create_server(f"\0canary-{os.getpid()}", family=socket.AF_UNIX):
         async with task(shop) as worktree:
-            assert "PermissionError" in await run(worktree, f"{CONNECT} @canary-{os.getpid()}")
+            assert "ConnectionRefusedError" in await run(worktree, f"{CONNECT} @canary-{os.getpid()}")
 
 
 async def test_git_works_inside(shop: Path) -> None:
@@ -391,9 +386,9 @@ async def test_tools_share_downloads_but_no_settings(shop: Path) -> None:
 
 async def test_a_custom_data_directory_is_hidden(shop: Path, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """The operator token of a server with `--data-dir` cannot be read, even below a readable folder."""
-    monkeypatch.setattr(ports, "_reserved", set())
+    monkeypatch.setattr(server_route, "_route", None)
     monkeypatch.setattr(user_paths, "_data_dirs", set())
-    await asyncio.to_thread(require_closed_server, server.url)
+    await asyncio.to_thread(connect_sandboxes, server.url)
     async with task(shop, sandbox_read=(str(server.data_dir.parent),)) as worktree:
         assert await run(worktree, f"ls {server.data_dir}") == ""
 
