@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import re
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, report, shell
+from tests.clients.agents import AGENTS, DANGEROUS, report, shell, write
 from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import CHECK, read_until
 from tests.clients.test_resumed_by_hand import TAKEOVER, prompt_and_exit
@@ -118,6 +119,30 @@ async def finish_by_hand(agent: str, user: User, api: ScriptedApi) -> None:
         await terminal.has_shown("What next")
         terminal.type("s\r")
         assert await terminal.process.wait() == 0
+
+
+@pytest.mark.parametrize("option", ["--sandbox", "--no-sandbox"])
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_a_scratch_file_needs_no_approval(agent: str, option: str, user: User) -> None:
+    """An agent's own file tool can write to the folder that its prompt names, which is gone afterwards."""
+    scratch_repository(user.repository, {"a": ""})
+    settings = user.home / ".codex/config.toml"  # by default, Codex's own sandbox allows TMPDIR
+    settings.write_text(settings.read_text().replace("exclude_tmpdir_env_var = true", ""))
+    await user.claudebench("task", "create", "Measure it")
+    files: list[Path] = []
+
+    async def add_steps() -> None:
+        """Use the folder that the prompt names."""
+        folder = re.findall(r"Put scratch files in (\S+)\.", api.prompts)[0]
+        files.append(Path(folder, f"{user.home.parent.name}.py"))
+        copy = shell(agent, f"cp $TMPDIR/{files[0].name} result")
+        api.steps.extend([write(agent, files[0], "measured"), copy, *report(agent, commitMessage="Measure it")])
+
+    with ScriptedApi([add_steps, shell(agent, "true")]) as api:
+        async with user.start_preset(agent, api, option, "--check", "") as worker:
+            await worker.process.communicate()
+    assert git(user.repository, "show", f"{LANDED}:result") == "measured"
+    assert not files[0].exists()
 
 
 @pytest.mark.parametrize("option", ["--sandbox", "--no-sandbox"])

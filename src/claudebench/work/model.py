@@ -379,7 +379,8 @@ class TaskFiles(msgspec.Struct, frozen=True):
 class WorktreeLocation(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """Where a task's worktree is.
 
-    With `checkout`, `git_dir` and `home`, the guard keeps the agent of the attempt `epoch` in it.
+    With `checkout`, `git_dir` and `home`, the guard keeps the agent of the attempt `epoch` in it. It allows
+    changes in the folder `temporary` without approval, and in a sandbox all changes outside the paths in `lasting`.
     """
 
     path: str
@@ -389,6 +390,8 @@ class WorktreeLocation(msgspec.Struct, frozen=True, rename="camel", omit_default
     git_dir: str = ""
     home: str = ""
     epoch: str = ""
+    lasting: tuple[str, ...] = ()
+    temporary: str = ""
 
 
 class WorkerMetadata(msgspec.Struct, frozen=True, rename="camel"):

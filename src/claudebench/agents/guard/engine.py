@@ -19,6 +19,8 @@ import msgspec
 
 from claudebench.agents.guard.agent_scripts.runs import SCRIPT_STEPS_MAX, ScriptRuns
 from claudebench.agents.guard.agent_scripts.writes import find_written_scripts
+from claudebench.agents.guard.conditions.budget import STEPS_MAX
+from claudebench.agents.guard.confinement.disposable import DisposableFiles
 from claudebench.agents.guard.confinement.escapes import find_escape
 from claudebench.agents.guard.facts.changed_files import FILES_MAX, ChangedFiles, runs_here
 from claudebench.agents.guard.facts.tools import (
@@ -171,7 +173,9 @@ class Guard:
         runs = ScriptRuns(call, paths) if call.scripts else None
         is_sandboxed = bool(call.worktree and call.worktree.is_sandboxed)
         effects = _EffectsBuilder(paths)
-        return _DecisionContext(rules, paths, call.tool, language_of(call), effects, checked, runs, is_sandboxed)
+        disposable = DisposableFiles(call, call.worktree, self._own_directories) if call.worktree else None
+        language = language_of(call)
+        return _DecisionContext(rules, paths, call.tool, language, effects, checked, runs, is_sandboxed, disposable)
 
     def _find_cached(self, key: tuple[object, ...]) -> Decision | None:
         with self._lock:
@@ -205,6 +209,7 @@ class _DecisionContext(NamedTuple):
     checked: list[CheckedText]
     runs: ScriptRuns | None  # None if the call names no script that an agent wrote
     is_sandboxed: bool
+    disposable: DisposableFiles | None  # None unless a worker has started the agent
     rewrites: int = 0  # how often the current command line has been rewritten
 
 
@@ -482,7 +487,7 @@ def _decide_scripts(line: str, decision: Decision, runs: ScriptRuns, context: _D
     if script is None:
         return decision
     text = "\n".join((line, *runs.texts))
-    matches = context.rules.match_script(script, context.paths, context.tool, SCRIPT_STEPS_MAX)
+    matches = _match_script(script, context, SCRIPT_STEPS_MAX)
     hits = [_without_rewrite(hit) for hit in matches if hit.command or hit.rule is UNANALYSED_RULE]
     if script.is_partial or len(hits) < len(matches):  # a hit without a command reports code that was not checked
         script = msgspec.structs.replace(script, unchecked=script.unchecked or ("all of the script",))
@@ -528,7 +533,7 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
     objection = _decide_in_lower_case(line, script, context) if context.paths.ignores_case else None
     if objection:
         return objection
-    hits = context.rules.match_script(script, context.paths, context.tool)
+    hits = _match_script(script, context)
     script = context.rules.with_unknown_commands(script)
     describe = partial(match_reason.describe_command_match, script, context.paths)
     context.checked.append(CheckedText(line, script, hits, describe))
@@ -556,6 +561,11 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
     if strictest and strictest.rule.action == "rewrite":
         return _remove_wrappers(line, script, hits, context)
     return Decision("allow", warnings=warnings, fail_mode=_fail_mode(hits)) if warnings else ALLOW
+
+
+def _match_script(script: ShellScript, context: _DecisionContext, steps: int = STEPS_MAX) -> list[Hit]:
+    hits = context.rules.match_script(script, context.paths, context.tool, steps)
+    return context.disposable.filter_command_hits(hits, script, context.rules) if context.disposable else hits
 
 
 def _list_doubts(script: ShellScript, context: _DecisionContext) -> Sequence[str]:
@@ -659,7 +669,8 @@ def _decide_write(call: ToolCall, context: _DecisionContext) -> Decision:
     hits: list[Hit] = []
     files = dict.fromkeys(map(str, paths))
     content = content_of(call.params)
-    for path, file_hits in context.rules.match_files(files, content, context.paths, context.tool).items():
+    for path, matches in context.rules.match_files(files, content, context.paths, context.tool).items():
+        file_hits = context.disposable.filter_file_hits(matches, path) if context.disposable else matches
         describe = partial(match_reason.describe_file_match, path, content, context.paths)
         context.checked.append(CheckedText(path, None, file_hits, describe))  # a path has no parsed script
         hits += context.effects.defer_shared_hits(file_hits)

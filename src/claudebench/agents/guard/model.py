@@ -33,6 +33,8 @@ class TaskWorktree(msgspec.Struct, frozen=True):
     home: str = ""
     repository: str = ""  # of the task's issue or pull request, such as `acme/shop`
     is_sandboxed: bool = False  # the agent cannot write the user's files
+    lasting: tuple[str, ...] = ()  # where a sandbox's changes can outlast the task; empty if that is unknown
+    temporary: str = ""  # without a sandbox, the folder that is deleted with the worktree
 
 
 class WrittenScript(msgspec.Struct, frozen=True):

@@ -36,6 +36,7 @@ class Assignment(NamedTuple):
         sandbox: the sandbox in which the program runs, if any.
         task_json: what a command of the user reads on stdin, by default `task`. It has the task as the server sent it.
             In a worktree, it also has `dependencies`, and `feedback` if the change has come back.
+        temporary_folder: the folder for scratch files that the prompt names, or ''.
     """
 
     task: Task
@@ -46,6 +47,7 @@ class Assignment(NamedTuple):
     sandbox: Sandbox | None = None
     task_json: Mapping[str, Any] | None = None
     needs_report: bool = True
+    temporary_folder: str = ""
 
 
 class Launch(NamedTuple):

@@ -258,7 +258,14 @@ async def _write_assignment(
     # The id is saved at once, because the run can be cancelled or killed.
     save_conversation = partial(_save_conversation, worktree)
     return Assignment(
-        task, worktree.directory, prompt, conversation, save_conversation, worktree.files.sandbox, task_json
+        task,
+        worktree.directory,
+        prompt,
+        conversation,
+        save_conversation,
+        worktree.files.sandbox,
+        task_json,
+        temporary_folder=worktree.temporary_folder,
     )
 
 

@@ -49,6 +49,7 @@ WITH_EXCLUSIVE_CHECK = """\
 `{}` must pass. Do not run it: its runs break each other, for example through a shared test database. It runs after \
 you finish, and you get any failure. Run only tests that share nothing. Do not delete or skip tests to make it pass."""
 WITHOUT_CHECK = "No check runs on your change, so test it yourself."
+SCRATCH_FILES = "Put scratch files in {}."
 IN_SANDBOX = """\
 You run in a sandbox without the user's files and credentials; if you need one, ask instead of working around it. \
 Git cannot commit or stash here."""
@@ -122,6 +123,7 @@ def write_prompt(
         sections.append(f"The installed dependencies may be older than {manifests}. Install them before you test.")
     if not is_resumed:
         sections.append(RULES.format(check=check_rule))
+        sections.append(SCRATCH_FILES.format(worktree.temporary_folder))
         if worktree.files.sandbox:
             sections.append(IN_SANDBOX)
     known = worktree.state if is_resumed else RoundState()

@@ -86,6 +86,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
         included: the files that were copied from the user's checkout.
         lent_files: the user's instructions and the logs that an agent's run got, each with its digest.
         conflicts: the files that had a conflict, and may still have markers.
+        temporary_folder: the value of `TMPDIR` for a task's agent, unless it has a sandbox.
         port: the value of `PORT` for the worktree's programs.
         is_trimmed: whether its dependencies and caches have been deleted since the last setup.
         is_sandboxed: whether its programs have run in a sandbox.
@@ -104,6 +105,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
     included: list[str] = []
     lent_files: dict[str, str] = {}
     conflicts: list[str] = []
+    temporary_folder: str = ""
     port: int = 0
     is_trimmed: bool = False
     is_sandboxed: bool = False

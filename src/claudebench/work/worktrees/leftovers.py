@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from claudebench.work.programs.eraser import discard
 from claudebench.work.programs.sandbox.sandbox import sandbox_folder
 from claudebench.work.worktrees.check_output import read_check_output
+from claudebench.work.worktrees.temporary_folder import delete_temporary_folder
 
 if TYPE_CHECKING:
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
@@ -49,6 +50,7 @@ def _delete_reproducible(files: WorktreeDirectory, untracked: list[str]) -> None
     names = [name for name in names if not name.startswith(repositories)]
     caches = [files.path / name for name in names if files.is_cache(name)]
     discard([*caches, files.tools_dir, sandbox_folder(files.path) / "home"], files.path.parent)
+    delete_temporary_folder(files.record.temporary_folder)
     for name in reversed(names):  # a folder comes after its content
         path = files.path / name
         if name in from_check or files.is_from_setup(name):

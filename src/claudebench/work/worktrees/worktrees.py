@@ -28,6 +28,7 @@ from claudebench.work.git.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, RoundState, Snapshot, WorktreeLocation, list_names
 from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
 from claudebench.work.programs.sandbox.caches import SandboxCaches
+from claudebench.work.programs.sandbox.user_paths import list_lasting_paths
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
 from claudebench.work.worktrees.check_output import read_check_output
@@ -47,6 +48,7 @@ from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.work.worktrees.leftovers import find_leftovers, trim
 from claudebench.work.worktrees.personal_instructions import remove_instructions, remove_moved_copies
 from claudebench.work.worktrees.relocation import find_former_path, follow_repository, is_orphan, report_new_path
+from claudebench.work.worktrees.temporary_folder import create_temporary_folder, delete_temporary_folder
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
@@ -117,6 +119,8 @@ class Worktree:
             git_dir=str(checkout.common_dir),
             home=str(Path.home()),
             epoch=str(epoch),
+            lasting=list_lasting_paths(self._project) if self.files.sandbox else (),
+            temporary="" if self.files.sandbox else self.temporary_folder,
         )
 
     @property
@@ -141,11 +145,17 @@ class Worktree:
         return self.path
 
     @property
+    def temporary_folder(self) -> str:
+        """Where the agent can keep scratch files."""
+        return "/tmp" if self.files.sandbox else self.files.record.temporary_folder  # noqa: S108 - private
+
+    @property
     def environment(self) -> dict[str, str]:
         """The complete environment of the program. `PORT` is a free port."""
         # Bun hard-links to its cache. `BUN_OPTIONS` could prevent that, but also reaches agents built with Bun.
         bun_cache = self.path / "node_modules/.cache/bun"
-        return {**self.files.environment, "PWD": str(self.directory), "BUN_INSTALL_CACHE_DIR": str(bun_cache)}
+        own = {"PWD": str(self.directory), "TMPDIR": self.temporary_folder, "BUN_INSTALL_CACHE_DIR": str(bun_cache)}
+        return self.files.environment | own
 
     @property
     def stale_manifests(self) -> list[str]:
@@ -171,6 +181,7 @@ class Worktree:
             await self._wait_for_disk_space()
             self.state.is_open_to_user = is_for_user
             await self.files.move_to(start, base=start, head=start, is_sandboxed=bool(self.files.sandbox))
+            self._create_temporary_folder()
             await self._set_up(start, start, is_untouched=True)
             return
         if self.state.is_open_to_user:  # after an interrupted setup, any new file can be the user's
@@ -182,7 +193,12 @@ class Worktree:
                 self._on_output(SANDBOX_SWITCHED_OFF)
             await trim(self.files)
             self.files.save(is_sandboxed=bool(self.files.sandbox))
+        self._create_temporary_folder()
         await self._set_up(snapshot.base, snapshot.commit)
+
+    def _create_temporary_folder(self) -> None:
+        if not self.files.sandbox:
+            self.files.save(temporary_folder=create_temporary_folder(self.files.record.temporary_folder))
 
     async def snapshot(self) -> Snapshot:
         """Commit all that the agent left, except caches, nested repositories and the output of setup and check.
@@ -280,6 +296,7 @@ class Worktree:
             await trim(files)
             return leftovers
         await files.delete()
+        await asyncio.to_thread(delete_temporary_folder, files.record.temporary_folder)
         await files.delete_refs()
         files.save(base="", head="", restored=[], stale_manifests=[], conflicts=[], state=RoundState())
         return []
@@ -288,6 +305,8 @@ class Worktree:
         """Commit the work at the end of an attempt. If there is none, remove the worktree."""
         if not self.base:  # already removed
             return
+        with suppress(OSError):  # it stays only if it has files
+            os.rmdir(self.files.record.temporary_folder)  # noqa: PTH106 - it can be ''
         await self._save_work()
         if self.files.record.head == self.base:
             leftovers = await self.remove()

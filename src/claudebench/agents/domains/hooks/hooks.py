@@ -172,6 +172,7 @@ async def permission_request(  # noqa: PLR0917 - the services
     halts: Halts,
     snapshots: Snapshots,
     reports: HookReports,
+    worktrees: SessionWorktrees,
 ) -> requests.PermissionAnswer:
     """Request the user's approval in the question queue, while or before the agent shows its own dialog."""
     dialog = AgentDialog(request.dialog, request.wait_ms, request.worker_task is not None)
@@ -179,7 +180,8 @@ async def permission_request(  # noqa: PLR0917 - the services
     for waiting in snapshots.list_open(context.workspace, name_author(request, context)):
         waiting.has_dialog = True
     in_script = request.is_headless and not request.worker_task
-    call = build_tool_call(request, root=None, context=context)
+    worktree = await worktrees.find(request.worker_task, request, context) if request.worker_task else None
+    call = build_tool_call(request, root=None, context=context, worktree=worktree)
     asking = questions.answer_dialog(call, dialog, context, in_script=in_script)
     answer = await halts.interrupt(context.workspace, context.identity.member, asking)
     if answer and request.worker_task:  # nobody can answer the agent's own dialog, so only `allow` lets the call run

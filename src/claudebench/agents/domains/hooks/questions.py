@@ -22,6 +22,7 @@ import msgspec
 
 from claudebench.agents.domains.hooks.model import PermissionAnswer
 from claudebench.agents.guard.call_summary import NOTE_FIELDS
+from claudebench.agents.guard.confinement.disposable import uses_only_disposable_files
 from claudebench.agents.guard.model import Decision
 from claudebench.base.retry import format_wait
 from claudebench.errors import ClaudeBenchError
@@ -146,6 +147,9 @@ class CallQuestions:
         """
         decided = self._decided.pop(_call_key(call, context), DecidedCall())
         if monotonic() < decided.approved_until_s:
+            return PermissionAnswer("allow")
+        # An agent asks about every file outside its working directory, and cannot know which of them are disposable.
+        if decided.decision is ASKED_BY_AGENT and call.worktree and uses_only_disposable_files(call, call.worktree):
             return PermissionAnswer("allow")
         if in_script:
             if decided.decision is ASKED_BY_AGENT:

@@ -23,7 +23,7 @@ from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.agents.domains.hooks.model import PreTool
+    from claudebench.agents.domains.hooks.model import CallRequest, PreTool
     from claudebench.client.records.issue import IssueRecord
     from claudebench.client.records.pull_request import PullRequestRecord
     from claudebench.core.rpc.context import Context
@@ -44,6 +44,8 @@ class RecordedWorktree(msgspec.Struct, rename="camel"):
     git_dir: Folder
     home: Folder
     epoch: str
+    lasting: tuple[Folder, ...] = ()
+    temporary: str = ""
 
 
 class SessionWorktrees:
@@ -63,7 +65,7 @@ class SessionWorktrees:
         is_project = first.count("/") >= PROJECT_DEPTH_MIN and not HOMES.fullmatch(first)
         return first if is_project and request.cwd.startswith(f"{first}/") else None
 
-    async def find(self, task_id: str, request: PreTool, context: Context) -> TaskWorktree | None:
+    async def find(self, task_id: str, request: CallRequest, context: Context) -> TaskWorktree | None:
         """Return the worktree for a call. A subagent has its session's id, and a nested agent inherits the task.
 
         Raises:
@@ -101,7 +103,15 @@ async def _read_from_task(task_id: str, context: Context) -> TaskWorktree | None
     if recorded.epoch != str(task.epoch):
         return None
     shared = (*_folders_around(recorded.path), recorded.checkout, recorded.git_dir)
-    return TaskWorktree(recorded.path, recorded.branch, shared, recorded.home, await _find_repository(task_id, context))
+    return TaskWorktree(
+        recorded.path,
+        recorded.branch,
+        shared,
+        recorded.home,
+        await _find_repository(task_id, context),
+        lasting=recorded.lasting,
+        temporary=recorded.temporary,
+    )
 
 
 async def _find_repository(task_id: str, context: Context) -> str:

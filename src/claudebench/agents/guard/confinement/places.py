@@ -55,6 +55,22 @@ class Places:
             return place
         return self._locate_absolute(self._spell(real))
 
+    def is_disposable(self, word: str, directory: str = "") -> bool:
+        """Whether every change at or below a path or glob ends with the task."""
+        if not word or len(word) > PATH_CHARS_MAX:
+            return False
+        spellings = {self.paths.absolute(word, directory), self.paths.real(word, directory)}
+        return all(self._is_disposable(self._spell(path)) for path in spellings)
+
+    def _is_disposable(self, path: str) -> bool:
+        worktree = self.worktree
+        is_known = path.startswith("/") and not has_unknown(path)
+        if not is_known or self._locate_absolute(path) not in (Place.TEMPORARY, Place.ELSEWHERE):
+            return False
+        if not worktree.is_sandboxed:
+            return bool(worktree.temporary) and _is_inside(path, self._spell(worktree.temporary))
+        return bool(worktree.lasting) and not any(_overlaps(path, self._spell(folder)) for folder in worktree.lasting)
+
     def is_beside_worktrees(self, word: str, directory: str) -> bool:
         """Whether a path such as `../dist` lies in the folder of all worktrees, but in none of them."""
         path = self._spell(self.paths.absolute(word[:PATH_CHARS_MAX], directory))

@@ -38,6 +38,8 @@ class GeminiPreset(Preset):
     login_arguments = "(then /auth)"
 
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
+        if assignment.temporary_folder:  # its file tools refuse every folder that it was not given
+            command = [*command, f"--include-directories={assignment.temporary_folder}"]
         return super().launch(command, assignment._replace(prompt=_escape(assignment.prompt)))
 
     def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:

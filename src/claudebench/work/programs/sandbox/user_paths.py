@@ -6,17 +6,22 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from claudebench.agents.setup.settings_files import user_folder
+from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.base.machine.data_dir import default_data_dir
 from claudebench.base.machine.project import projects_file
 from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.admission import FileAdmission
 from claudebench.work.programs.sandbox.file_tree import list_entries
 from claudebench.work.programs.sandbox.policy import Mount
+from claudebench.work.programs.sandbox.registry_settings import expand_path
 
 if TYPE_CHECKING:
     from claudebench.base.machine.project import SandboxSettings
 
 REPLACED_FOLDERS = frozenset({"/", "/dev", "/proc", "/run", "/tmp"})  # noqa: S108 - only compared
+OTHER_LOGIN_FOLDERS = ("~/.local/share/opencode", "$CLAUDE_SECURESTORAGE_CONFIG_DIR")
+"""Where a coding agent keeps its login, if that is not beside its settings."""
 
 _data_dirs: set[Path] = set()
 
@@ -30,6 +35,15 @@ def list_private_folders(checkout: Path) -> list[Path]:
     """Return the real paths of ClaudeBench's data and settings, and of a main checkout's `.git` and worktrees."""
     folders = (default_data_dir(), projects_file().parent, projects_file(), checkout / ".git", f"{checkout}.worktrees")
     return [Path(os.path.realpath(folder)) for folder in folders] + sorted(_data_dirs)
+
+
+def list_lasting_paths(project: SandboxSettings) -> tuple[str, ...]:
+    """Return the paths at which a sandbox can change the user's files: `sandbox_write`, and the agents' logins."""
+    paths = [expand_path(entry, os.environ) for entry in OTHER_LOGIN_FOLDERS]
+    paths += [Path(os.path.expanduser(entry)) for entry in project.sandbox_write]  # noqa: PTH111 - never raises
+    paths += [user_folder(agent, Path.home()) for agent in KNOWN_AGENTS]
+    absolute = [path for path in paths if path.is_absolute()]
+    return tuple(sorted({*map(os.path.normpath, absolute), *map(os.path.realpath, absolute)}))
 
 
 def create_admission(project: SandboxSettings, checkouts: tuple[Path, ...]) -> FileAdmission:
