@@ -122,7 +122,7 @@ async def run_worker(project: ScratchProject, url: str, options: argparse.Namesp
     with log_path.open("w") as log:
         worker = await asyncio.create_subprocess_exec(
             *CLAUDEBENCH, "work", "--url", url, "--workspace", "shop", "--agents", str(options.agents), "--until-empty",
-            "--check", project.check, "--parallel-checks", options.parallel_checks,
+            "--check", project.check, "--parallel-checks", options.parallel_checks, "--no-sandbox",
             "--", "sh", project.folder / "agent.sh", "{description}",
             cwd=project.top, env=project.environment, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
         )  # fmt: skip

@@ -121,7 +121,7 @@ class ForgeUser(AsyncCommands):
     ) -> ForgeWorker:
         """Start a worker in a new clone."""
         clone = self.hosted.clone(self.home / f"clone{len(self.workers) + 1}")
-        command = [sys.executable, "-m", module, "work", *options, "--check", CHECK, *self._address]
+        command = [sys.executable, "-m", module, "work", "--no-sandbox", *options, "--check", CHECK, *self._address]
         command += ["--", "sh", str(self.home / "agent.sh")]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("CLAUDEBENCH_")}
         environment |= {**python_path(PROJECT), "PYTEST_CONSTANTS": "{}", **timeouts_env(forge_poll_s=1)}

@@ -51,7 +51,7 @@ class ForgeTerminal:
 
     async def work(self, *options: str, check: str = "true") -> CommandResult:
         """Run a worker until it has nothing to do."""
-        return await self.type("work", "--until-empty", "--check", check, *options, program=AGENT)
+        return await self.type("work", "--no-sandbox", "--until-empty", "--check", check, *options, program=AGENT)
 
 
 @pytest.fixture
@@ -125,7 +125,7 @@ async def test_a_ci_file_can_be_read_first(terminal: ForgeTerminal, hosted: Host
     """Review shows the unmasked diff of a stopped change, and `review allow` names the command that pushes it."""
     hosted.open_issue("Add CI")
     agent = ("--", "sh", "-c", "mkdir -p .github/workflows; echo 'password: Ab3dEf7hIj' > .github/workflows/a.yml")
-    await terminal.type("work", "--until-empty", "--check", "true", *BOTH, program=agent)
+    await terminal.type("work", "--no-sandbox", "--until-empty", "--check", "true", *BOTH, program=agent)
 
     assert "+password: Ab3dEf7hIj" in (await terminal.type("review", "t-1")).out
     assert "claudebench work --pull-requests" in (await terminal.type("review", "allow", "t-1", "--yes")).out
@@ -218,7 +218,7 @@ async def test_an_open_pull_request_keeps_the_projects_folder(
     hosted.commit("main", {"backend/Makefile": "test:\n", "frontend/Makefile": "test:\n"})
     git(terminal.clone, "pull")
     hosted.open_issue("Accept durations")
-    words = ("work", "--until-empty", "--check", "true", *BOTH)
+    words = ("work", "--no-sandbox", "--until-empty", "--check", "true", *BOTH)
     await terminal.type(*words, program=AGENT, folder="backend")
 
     refused = await terminal.type(*words, program=AGENT, folder="frontend")

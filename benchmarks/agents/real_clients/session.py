@@ -175,7 +175,8 @@ async def capture_unattended_request(arm: Arm, client: str) -> Json:
     async with arm.server.client(workspace=arm.workspace) as user:
         await user.call("task.create", text="go", maxAttempts=1)
     with TimedModel([shell(client, f"touch done-by-{client}")]) as model:
-        async with arm.start_preset(client, model, "--check", "") as work, asyncio.timeout(SESSION_WITHIN_S):
+        options = ("--no-sandbox", "--check", "")
+        async with arm.start_preset(client, model, *options) as work, asyncio.timeout(SESSION_WITHIN_S):
             output, _ = await work.process.communicate()
     if not model.results:
         server_log = (arm.server.data_dir / "server.log").read_text()[-3000:]

@@ -78,11 +78,12 @@ class ScratchProject:
         return commits
 
     async def start_worker(self, url: str, clone: Path, *options: str) -> asyncio.subprocess.Process:
-        """Start `claudebench work` with the scripted agent."""
+        """Start `claudebench work` with the scripted agent. A sandbox would hide the journal from it."""
         agent = (str(self.folder / "scripted-agent"), "-I", "-S", scripted_agent.__file__, str(self.folder))
         with (self.folder / "events").open("ab") as events, (self.folder / "workers.log").open("ab") as log:
             return await asyncio.create_subprocess_exec(
-                *CLAUDEBENCH, "work", "--url", url, "--check", self.check, "--json", *options, "--", *agent,
+                *CLAUDEBENCH, "work", "--no-sandbox", "--url", url, "--check", self.check, "--json", *options,
+                "--", *agent,
                 cwd=clone, env=self.environment, stdin=subprocess.DEVNULL, stdout=events, stderr=log,
             )  # fmt: skip
 

@@ -35,6 +35,7 @@ from claudebench.work.model import WorkerMetadata, is_taken_over, list_names, qu
 from claudebench.work.presets.unattended import resume_interactively
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted, find_sandbox_problem
+from claudebench.work.programs.sandbox.default import keep_default
 from claudebench.work.programs.sandbox.server_route import connect_sandboxes
 from claudebench.work.review.repository import open_saved_repository
 from claudebench.work.runner.queues import SeriesQueues
@@ -98,6 +99,8 @@ class TerminalTakeover:
 
     def run(self, *, shell: bool, submit: bool, message: str) -> int:
         """Hold the task, let the user work unless they only submit, and act on their choice. Return the exit code."""
+        if self._repository.project.sandbox:
+            keep_default(self._repository.checkout.main)
         if submit:
             announce_sandbox(self._repository, self._client.url)
         elif self._repository.project.sandbox and not find_sandbox_problem():  # the setup and the conversation use it

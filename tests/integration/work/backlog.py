@@ -1,6 +1,7 @@
 """A repository with tasks for `claudebench work`. A task's description is the shell script that its agent runs.
 
 Without a description, as in the parts of a split task, the agent creates a file with the task's id as its name.
+Agents and checks signal to the test through files in the home directory, so the sandbox is off unless a test asks.
 """
 
 from __future__ import annotations
@@ -67,6 +68,14 @@ class Backlog:
         self._server = server
         self._remote = ""
         (home / "agent.sh").write_text(AGENT)
+        self.decline_sandbox(self.shop)
+
+    def decline_sandbox(self, repository: Path) -> None:
+        """Save the answer of `--no-sandbox` for a repository."""
+        settings = self.home / "config/claudebench/projects.toml"
+        settings.parent.mkdir(parents=True, exist_ok=True)
+        with settings.open("a") as file:
+            file.write(f"[{json.dumps(str(repository.resolve()))}]\nsandbox = false\n")
 
     def add_remote(self) -> Path:
         """Create a bare repository, on which all later workers land."""
@@ -80,6 +89,7 @@ class Backlog:
         """Clone the remote's `main`, without the commits of other branches."""
         user = ("-c", "user.name=dev", "-c", "user.email=dev@example.com")
         git(self.home, "clone", "--no-local", "--single-branch", *user, "host.git", name)
+        self.decline_sandbox(self.home / name)
         return self.home / name
 
     async def add(self, script: str, **fields: Any) -> None:

@@ -52,7 +52,7 @@ class Morning:
         for script in scripts:
             await self.client.call("task.create", text=script)
         agent = ("sh", str(self.top.with_name("agent.sh")), "{text}")
-        arguments = ("work", "--check", CHECK, "--until-empty", *options, "--", *agent)
+        arguments = ("work", "--no-sandbox", "--check", CHECK, "--until-empty", *options, "--", *agent)
         result = await run_command(self.top, *arguments, environment=self.variables)
         assert "Traceback" not in result.err, result.err
 

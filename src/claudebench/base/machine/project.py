@@ -27,7 +27,8 @@ class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     """The user's sandbox settings for one repository. They can exist before any commands are saved.
 
     Args:
-        sandbox: whether setup, agents, hooks and check run in a sandbox; None if the user has not been asked.
+        sandbox: whether setup, agents, hooks and check run in a sandbox; None if nothing has decided that yet.
+        sandbox_by_default: whether it is on without the user having asked for it. `work` may then offer to leave it.
         sandbox_read: further paths that programs in the sandbox can read. Each is absolute, or starts with `~`.
             A relative one names a file or folder of the checkout, and lets `.worktreeinclude` copy it.
         sandbox_write: further paths that they can read and write.
@@ -35,6 +36,7 @@ class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     """
 
     sandbox: bool | None = None
+    sandbox_by_default: bool = False
     sandbox_read: tuple[str, ...] = ()
     sandbox_write: tuple[str, ...] = ()
     sandbox_variables: tuple[str, ...] = ()
@@ -105,10 +107,14 @@ def remember(main_checkout: Path, project: Project) -> None:
                 table[key] = value
 
 
-def remember_sandbox(main_checkout: Path, *, is_on: bool) -> None:
+def remember_sandbox(main_checkout: Path, *, is_on: bool, by_default: bool = False) -> None:
     """Save whether a repository uses the sandbox. Raises `SettingsError`."""
     with _editing_table(main_checkout) as table:
         table["sandbox"] = is_on
+        if by_default:
+            table["sandbox_by_default"] = True
+        else:
+            table.pop("sandbox_by_default", None)
 
 
 def remember_readable(main_checkout: Path, entries: Sequence[str]) -> None:

@@ -14,7 +14,7 @@ from claudebench.base.machine.build import RESTART
 from claudebench.base.machine.forge_tokens import withhold_tokens
 from claudebench.base.machine.lock_file import describe_old_server
 from claudebench.base.machine.membership import find_membership
-from claudebench.base.machine.project import follow_move
+from claudebench.base.machine.project import follow_move, load_sandbox_settings
 from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace, require_user, worktree_prefix
@@ -34,15 +34,16 @@ from claudebench.work.presets.unattended import (
     require_guard,
     wrap_command,
 )
-from claudebench.work.programs.program import Unguarded
-from claudebench.work.programs.sandbox.server_route import connect_sandboxes
+from claudebench.work.programs.program import CannotConfine, Unguarded
+from claudebench.work.programs.sandbox.server_route import ServerOpenToSandbox, connect_sandboxes
 from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
 from claudebench.work.runner.project.sandbox_choice import (
     SANDBOX_OFF,
     choose_sandbox,
     describe_sandbox,
-    is_sandbox_chosen,
+    is_work_sandboxed,
+    leave_sandbox,
 )
 from claudebench.work.runner.project.target_change import require_target_name
 from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, run_worker
@@ -52,6 +53,7 @@ from claudebench.work.worktrees.worktrees import Worktrees
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from claudebench.base.machine.project import SandboxSettings
     from claudebench.work.programs.program import Program
     from claudebench.work.runner.forge_plan import ForgePlan
     from claudebench.work.worktrees.checkout import Checkout
@@ -141,7 +143,7 @@ def _explaining_failures() -> Iterator[None]:
 @click.option(
     "--sandbox/--no-sandbox",
     default=None,
-    help="Whether the setup, the agents and the check can change only their worktree (Linux). It is remembered.",
+    help="Whether programs can change only their worktree [default: yes, if bubblewrap works]. It is remembered.",
 )
 @click.option(
     "--target",
@@ -208,11 +210,23 @@ def work(
     checkout = _open_checkout(worker_options)
     _show_accounts(programs, worker_options)
     forge = _plan_forge(checkout, worker_options, _read_user_token(url, token_file)) if uses_forge else None
-    worker_options = worker_options._replace(sandbox=_choose_sandbox(checkout, worker_options))
+    dialogue = TerminalDialogue(json=worker_options.json)
+    sandbox = choose_sandbox(
+        checkout.main, dialogue, option=worker_options.sandbox, takes_issues=bool(worker_options.issues)
+    )
+    _show_sandbox(sandbox, worker_options)
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
-    if worker_options.sandbox:
-        connect_sandboxes(client.url)
+    if sandbox.sandbox:
+        try:
+            connect_sandboxes(client.url)
+            programs = _keep_confinable(programs, are_named=bool(names))
+        except (ServerOpenToSandbox, CannotConfine) as error:
+            leave_sandbox(checkout.main, dialogue, str(error))
+            sandbox = load_sandbox_settings(checkout.main)
+            _show_sandbox(sandbox, worker_options)
+        agent_names = [program.name for program in programs if program.name in agent_names]
+    worker_options = worker_options._replace(sandbox=sandbox.sandbox)
     prefix = worktree_prefix(client.workspace, agent_names)
     plan = _create_plan(worker_options, programs, agent_names)
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs, forge)
@@ -271,8 +285,8 @@ def worker(
     programs = _choose_programs(command, names)
     worker_options = WorkerOptions(**options)
     _show_accounts(programs, worker_options)
-    if asyncio.run(is_sandbox_chosen(Path.cwd())):
-        warning = f"{SANDBOX_OFF} · only `claudebench work` uses the sandbox that you chose"
+    if asyncio.run(is_work_sandboxed(Path.cwd())):
+        warning = f"{SANDBOX_OFF} · only `claudebench work` uses the sandbox"
         event = ProgressEvent(ProgressKind.SANDBOX, warning, json_fields={"sandboxed": False})
         WorkerDisplay(json=worker_options.json).emit(event)
     client = _connect(url, workspace, token_file)
@@ -385,14 +399,29 @@ def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program],
     return usable, agent_names
 
 
-def _choose_sandbox(checkout: Checkout, options: WorkerOptions) -> bool | None:
-    """Decide whether this run is sandboxed, and print that. Return None if the user has made no choice."""
-    is_on = choose_sandbox(checkout.main, TerminalDialogue(json=options.json), option=options.sandbox)
-    event = ProgressEvent(
-        ProgressKind.SANDBOX, describe_sandbox(is_on=bool(is_on)), json_fields={"sandboxed": bool(is_on)}
-    )
+def _keep_confinable(programs: Sequence[Program], *, are_named: bool) -> list[Program]:
+    """Drop the agents that cannot work in the sandbox. Raise `CannotConfine` if they were named, or none is left."""
+    usable = []
+    problems = []
+    for program in programs:
+        try:
+            program.require_confinable()
+        except CannotConfine as error:
+            problems.append(str(error))
+        else:
+            usable.append(program)
+    if problems and (are_named or not usable):
+        raise CannotConfine("\n".join(problems))
+    for problem in problems:
+        output.print_note(problem)
+    return usable
+
+
+def _show_sandbox(settings: SandboxSettings, options: WorkerOptions) -> None:
+    """Print whether this run is sandboxed."""
+    fields = {"sandboxed": bool(settings.sandbox)}
+    event = ProgressEvent(ProgressKind.SANDBOX, describe_sandbox(settings), json_fields=fields)
     WorkerDisplay(json=options.json).emit(event)
-    return is_on
 
 
 def _choose_project(

@@ -33,7 +33,7 @@ from claudebench.work.review import decisions, overview
 from claudebench.work.review.lost_merges import report_lost_merges
 from claudebench.work.review.repository import find_change, open_saved_repository, read_reviewed_series
 from claudebench.work.review.status import ChangeStatus
-from claudebench.work.runner.project.sandbox_choice import SANDBOX_ON, require_sandbox
+from claudebench.work.runner.project.sandbox_choice import describe_sandbox, require_sandbox
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -88,7 +88,7 @@ def announce_sandbox(repository: Repository, server_url: str) -> None:
     if repository.project.sandbox:
         require_sandbox(repository.project, repository.checkout.main)
         connect_sandboxes(server_url)
-        output.print_note(SANDBOX_ON)
+        output.print_note(describe_sandbox(repository.project))
 
 
 class TerminalReview:

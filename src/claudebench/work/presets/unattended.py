@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.worker.job import OutputText
     from claudebench.work.presets.preset import Preset
+    from claudebench.work.presets.sandbox.needs import SandboxNeeds
     from claudebench.work.programs.program import Assignment, Ending, Launch
     from claudebench.work.programs.sandbox.policy import SandboxAccess
     from claudebench.work.programs.sandbox.sandbox import Sandbox
@@ -80,17 +81,30 @@ class AgentProgram(Program):
             return self._preset.launch_custom(super().launch(assignment), [*self.command], assignment)
         return self._preset.launch([*self.command, *self._preset.model_arguments(self.model)], assignment)
 
+    def require_confinable(self) -> None:
+        """Raise `CannotConfine` if the agent has no login that works in a sandbox."""
+        try:
+            problem = self._find_needs().login_problem
+        except ValueError as error:
+            problem = str(error)
+        if problem:
+            raise CannotConfine(f"{self.name} cannot run in the sandbox: {problem}")
+
+    def _find_needs(self) -> SandboxNeeds:
+        module = import_module(f"{KNOWN_AGENTS[self.agent].preset_package}.sandbox")
+        needs: SandboxNeeds = module.find_needs(Path.home(), [*self.command, *self._preset.model_arguments(self.model)])
+        return needs
+
     @contextmanager
     def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:
         """Yield the agent's settings, its login and the task's conversations, or raise `CannotConfine`."""
-        module = import_module(f"{KNOWN_AGENTS[self.agent].preset_package}.sandbox")
         conversations = create_conversation_folder(self.agent, assignment.task, sandbox.worktree)
         with ExitStack() as run:
             try:
-                needs = module.find_needs(Path.home(), [*self.command, *self._preset.model_arguments(self.model)])
+                needs = self._find_needs()
                 admission = sandbox.admission
                 local_settings = needs.find_local_settings(sandbox.checkouts[0], admission)
-                needs = replace(needs, settings=needs.settings | local_settings)
+                needs = replace(needs, settings={**needs.settings, **local_settings})
                 access = run.enter_context(provide_access(needs, sandbox.folder / "agent", conversations, admission))
             except ValueError as error:
                 raise CannotConfine(f"{self.name} cannot run in the sandbox: {error}") from None

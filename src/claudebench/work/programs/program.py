@@ -144,6 +144,9 @@ class Program:
         variables = {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"} if b"@" in task else {}
         return Launch(fill_arguments(self.command, assignment.task), task, variables)
 
+    def require_confinable(self) -> None:
+        """Raise `CannotConfine` if the program is known to fail in a sandbox."""
+
     @contextmanager
     def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:  # noqa: ARG002
         """Yield what the program needs in a sandbox, such as its settings and its key. The block is one run."""

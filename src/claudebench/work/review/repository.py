@@ -18,6 +18,7 @@ from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.repository import Repository, open_repository
 from claudebench.work.merge_queue.target import TargetMerger
+from claudebench.work.programs.sandbox.default import with_default
 from claudebench.work.review.digest import digest_revision
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -114,7 +115,7 @@ async def open_saved_repository(directory: Path, client: Client, emit: Emit) -> 
     if not settings:
         raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
     await withhold_tokens_from_review(as_async(client))
-    worktrees = Worktrees(checkout, settings)
+    worktrees = Worktrees(checkout, with_default(settings))
     await worktrees.follow_move(as_async(client))
     return open_repository(worktrees, emit)
 

@@ -223,7 +223,7 @@ async def test_the_work_of_a_member_lands(team: Team, tmp_path: Path) -> None:
     await team.agents.call("task.create", text="his")
     address = ("--url", team.server.url, "--workspace", team.workspace)
     variables = {"HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path), "CLAUDEBENCH_TOKEN": ada.agents.token}
-    work = ("work", "--until-empty", "--check", "", *address)
+    work = ("work", "--no-sandbox", "--until-empty", "--check", "", *address)
     program = ("--", "touch", "{text}")
 
     own = await run_command(shop, *work, *program, environment=variables)

@@ -593,7 +593,9 @@ async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, 
     options = ("--until-empty", "--check", "", "--url", shared.url, "--workspace", asking.path.split("/")[2])
     home = {"HOME": str(shop.parent), "XDG_CONFIG_HOME": str(shop.parent / "config")}
 
-    done = await run_command(shop, "work", *options, "sh", "-c", 'eval "$1"', "sh", "{text}", environment=home)
+    done = await run_command(
+        shop, "work", "--no-sandbox", *options, "sh", "-c", 'eval "$1"', "sh", "{text}", environment=home
+    )
 
     tasks = [await asking.call("task.get", id=f"t-{number}") for number in range(1, 5)]
     failed, empty, landed, kept = (each["metadata"]["worktree"] for each in tasks)

@@ -225,15 +225,17 @@ def check_notices(installation: Installation) -> Finding:
 
 
 def check_bubblewrap() -> Finding:
-    """Report whether `claudebench work` is sandboxed here. Only a chosen sandbox that cannot start is an error."""
+    """Report whether `claudebench work` is sandboxed here. Only a sandbox that is on and cannot start is an error."""
     repository = find_repository(Path.cwd())
-    is_chosen = repository and load_sandbox_settings(Path(repository.path)).sandbox
+    is_on = load_sandbox_settings(Path(repository.path)).sandbox if repository else None
     problem = find_sandbox_problem()
-    if is_chosen:
-        return error(problem.reason, problem.remedy) if problem else ok("`work` is sandboxed in this repository")
+    if problem and is_on:
+        return error(problem.reason, problem.remedy)
     if problem:
-        return ok(f"`work` is not sandboxed: {problem.reason}")
-    return ok("works; to use it in a repository, type: claudebench work --sandbox")
+        return ok(f"`work` is not sandboxed: {problem}")
+    if is_on is False:
+        return ok("works, but is switched off in this repository; to use it, type: claudebench work --sandbox")
+    return ok("`work` is sandboxed in this repository" if repository else "`work` is sandboxed by default")
 
 
 def check_python() -> Finding:

@@ -38,6 +38,10 @@ OPEN_SERVER = (
 UNAVAILABLE_SERVER = "the server at {} is not available ({}); if it does not run, type: claudebench up --detach"
 
 
+class ServerOpenToSandbox(SettingsError):
+    """The server would take a sandbox for its user."""
+
+
 class ServerRoute(NamedTuple):
     """The way from a sandbox to the worker's server.
 
@@ -142,7 +146,7 @@ def _require_token(server: ServerAddress) -> None:
     with suppress(OSError, HTTPException):  # a reverse proxy can refuse the name in any way
         fields += _read_fields(_request_health(server, host="localhost"))
     if "services" in fields:
-        raise SettingsError(OPEN_SERVER.format(server.url))
+        raise ServerOpenToSandbox(OPEN_SERVER.format(server.url))
 
 
 def _read_fields(reply: HealthReply) -> list[str]:

@@ -1,7 +1,8 @@
 """Chooses the setup and the check when `claudebench work` starts, and saves them once they have passed.
 
 The sources are, in order: the options, the team's `claudebench.toml`, the saved commands, and a search (`search.py`).
-The first three need no trial run. They go straight to the merge queue, which pauses if they fail.
+The first three go straight to the merge queue, which pauses if they fail. They get a trial run only if they have never
+passed in the sandbox, while the user can still change it.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from claudebench.work.programs.program import Program
     from claudebench.work.progress import ProgressView
     from claudebench.work.runner.project.dialogue import ProjectDialogue
+    from claudebench.work.runner.project.search import CommandTrial
     from claudebench.work.worktrees.checkout import Checkout
 
 ASK = "ask"
@@ -109,7 +111,7 @@ class ProjectChoice:
         """Raise `SettingsError` if the sandbox has caused a failure. Before a repair task, a suspicion is enough."""
         was_examined = self.trial and self.trial.result.has_failed
         if not was_examined:
-            await self.diagnosis.examine(self.project, failure.commit, failure.check, is_shown=False)
+            await self.diagnosis.examine(self.project, failure.commit, failure.check, is_trial=False)
         if creates_repair_task and self.diagnosis.suspects_sandbox:
             raise SettingsError(
                 "no repair was started, because the sandbox may be the cause. "
@@ -187,10 +189,16 @@ class ProjectChooser:
             if not commands:
                 return await self._search()
             choice = self._create_choice(self._with_setup_option(commands))
-            needs_trial = choice.is_new or self._diagnosis.is_unproven(choice.project)
-            if needs_trial and choice.project.setup and not choice.project.check:
-                await self._require_passing_setup(ProjectCommands.of(choice.project))
+            if self._needs_trial(choice):
+                return await self._try(ProjectCommands.of(choice.project))
             return choice
+
+    def _needs_trial(self, choice: ProjectChoice) -> bool:
+        project = choice.project
+        if not project.setup and not project.check:
+            return False
+        # The merge queue would save a setup that comes without a check, and never run it.
+        return self._diagnosis.is_unproven(project) or (choice.is_new and not project.check)
 
     async def _use_target_option(self) -> None:
         """Verify the target of `--target`, and save it at once if the project had another one."""
@@ -264,18 +272,22 @@ class ProjectChooser:
         search = self._create_search(target)
         may_repair = self._options.may_repair and self._options.check != ASK
         trial = await search.run(self._options.setup, may_repair=may_repair)
-        checked = CheckedCommit(target, trial.result) if trial.commands.check else None
-        choice = self._create_choice(trial.commands, checked)
+        choice = self._conclude(search, trial)
         if not trial.result.has_failed:
             choice.save(trial.result)
         return choice
 
-    async def _require_passing_setup(self, commands: ProjectCommands) -> None:
-        """Try a setup that comes without a check. The merge queue would save it without running it."""
+    async def _try(self, commands: ProjectCommands) -> ProjectChoice:
         search = self._create_search(await self._read_target())
         trial = await search.try_commands(commands)
-        if trial.result.has_failed:
+        if trial.result.has_failed and not commands.check:
             raise SettingsError("the setup failed, and is not saved. Repair it, or pass another --setup")
+        return self._conclude(search, trial)
+
+    def _conclude(self, search: CommandSearch, trial: CommandTrial) -> ProjectChoice:
+        self._project = search.project
+        checked = CheckedCommit(search.commit, trial.result) if trial.commands.check else None
+        return self._create_choice(trial.commands, checked)
 
     async def _leave_saved_folder(self) -> None:
         """Report a switch to another project's folder. Refuse it while changes still need the saved check."""

@@ -1,14 +1,15 @@
-"""Decides whether a repository's programs run in the sandbox, before any of them starts."""
+"""Applies the user's answer about the sandbox, or the default, before any of a repository's programs starts."""
 
 from __future__ import annotations
 
 import os
 from typing import TYPE_CHECKING
 
-from claudebench.base.machine.project import load_sandbox_settings, projects_file, remember_sandbox
+from claudebench.base.machine.project import load, load_sandbox_settings, projects_file, remember_sandbox
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import GitError
 from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
+from claudebench.work.programs.sandbox.default import keep_default, with_default
 from claudebench.work.programs.sandbox.user_paths import read_user_mounts
 from claudebench.work.worktrees.checkout import open_checkout
 
@@ -18,55 +19,91 @@ if TYPE_CHECKING:
     from claudebench.base.machine.project import SandboxSettings
     from claudebench.work.runner.project.dialogue import ProjectDialogue
 
-OFFER = (
-    "Run the setup, the agents and the check in a sandbox? "
-    "They can then change only their worktree, and cannot read your keys."
-)
-SANDBOX_ON = "sandbox on: programs can write only their worktree · the network stays open"
 SANDBOX_OFF = "sandbox off: programs run with all your files and rights"
+HOW_TO_LEAVE = "To work without the sandbox, with all your files and rights, type: claudebench work --no-sandbox"
+LEAVE = "Continue without the sandbox? Agents, and what they have written, then run with all your files and rights."
 
 
-def choose_sandbox(main_checkout: Path, dialogue: ProjectDialogue, *, option: bool | None) -> bool | None:
-    """Return whether to use the sandbox, and save a new choice. None means that the user could not be asked.
+def choose_sandbox(
+    main_checkout: Path, dialogue: ProjectDialogue, *, option: bool | None, takes_issues: bool = False
+) -> SandboxSettings:
+    """Save what `--sandbox`, `--no-sandbox`, `--issues` or the default decides, and return the settings for this run.
 
     Raises:
-        SettingsError: the sandbox is chosen, and cannot start.
+        SettingsError: the sandbox is on, and cannot start.
     """
-    settings = load_sandbox_settings(main_checkout)
-    is_on = settings.sandbox if option is None else option
-    if is_on is None:
-        if not dialogue.is_interactive or find_sandbox_problem():
-            return None
-        is_on = dialogue.confirm(OFFER, default=True)
-    if is_on:
-        require_sandbox(settings, main_checkout)
-    if is_on != settings.sandbox:
-        remember_sandbox(main_checkout, is_on=is_on)
-    return is_on
+    saved = load_sandbox_settings(main_checkout)
+    if option is None and takes_issues and saved.sandbox is not False and _is_linux():
+        option = True  # strangers' text reaches the agents, and stays in the backlog
+    if option is not None:
+        if option:
+            require_sandbox(saved, main_checkout)
+        if option != saved.sandbox or saved.sandbox_by_default:
+            remember_sandbox(main_checkout, is_on=option)
+    elif saved.sandbox:
+        if problem := find_sandbox_problem():
+            leave_sandbox(main_checkout, dialogue, f"the sandbox cannot start: {problem}")
+        else:
+            read_user_mounts(saved, main_checkout)
+    elif with_default(saved).sandbox:
+        read_user_mounts(saved, main_checkout)
+        keep_default(main_checkout)
+    return load_sandbox_settings(main_checkout)
 
 
-async def is_sandbox_chosen(directory: Path) -> bool:
-    """Return whether a directory is in a repository for which the user has switched the sandbox on."""
+def may_offer_to_leave(main_checkout: Path, dialogue: ProjectDialogue) -> bool:
+    """Return whether the sandbox is on only by default, and somebody can answer a question."""
+    return dialogue.is_interactive and load_sandbox_settings(main_checkout).sandbox_by_default
+
+
+def leave_sandbox(main_checkout: Path, dialogue: ProjectDialogue, problem: str) -> None:
+    """Switch the sandbox off because of a problem that exists only inside it, if the user agrees.
+
+    Raises:
+        SettingsError: the user has asked for the sandbox, keeps it, or has no terminal.
+    """
+    if not may_offer_to_leave(main_checkout, dialogue):
+        raise SettingsError(f"{problem}\n{HOW_TO_LEAVE}")
+    dialogue.show(problem)
+    offer_to_leave(main_checkout, dialogue)
+
+
+def offer_to_leave(main_checkout: Path, dialogue: ProjectDialogue) -> None:
+    """Ask whether to switch the sandbox off, and save a yes. A no raises `SettingsError`."""
+    if not dialogue.confirm(LEAVE, default=False):
+        raise SettingsError("the sandbox stays on. Remove the cause, and start again")
+    remember_sandbox(main_checkout, is_on=False)
+
+
+async def is_work_sandboxed(directory: Path) -> bool:
+    """Return whether a directory is in a repository where `claudebench work` has run, and uses the sandbox."""
     if not projects_file().exists():
         return False
     try:
         checkout = await open_checkout(directory)
     except (SettingsError, GitError):
         return False
-    return bool(load_sandbox_settings(checkout.main).sandbox)
+    project = load(checkout.main)
+    settings = with_default(project) if project else load_sandbox_settings(checkout.main)
+    return bool(settings.sandbox)
 
 
 def require_sandbox(settings: SandboxSettings, main_checkout: Path) -> None:
     """Raise `SettingsError` with the remedy, unless a sandbox can start with these settings."""
     if problem := find_sandbox_problem():
-        raise SettingsError(f"the sandbox cannot start (`claudebench work --no-sandbox` switches it off): {problem}")
+        raise SettingsError(f"the sandbox cannot start: {problem}\n{HOW_TO_LEAVE}")
     read_user_mounts(settings, main_checkout)
 
 
-def describe_sandbox(*, is_on: bool) -> str:
-    """Return the line that says whether a run is sandboxed."""
-    if is_on:
-        return SANDBOX_ON
-    if os.uname().sysname != "Linux":
+def describe_sandbox(settings: SandboxSettings) -> str:
+    """Return the line that states whether a run is sandboxed, and otherwise how to get the sandbox."""
+    if settings.sandbox:
+        return "sandbox on: programs can write only their worktree · own ports · every public host"
+    if not _is_linux():
         return SANDBOX_OFF
-    return f"{SANDBOX_OFF} · switch it on with --sandbox"
+    problem = find_sandbox_problem() if settings.sandbox is None else None
+    return f"{SANDBOX_OFF} · {problem or 'switch it on with --sandbox'}"
+
+
+def _is_linux() -> bool:
+    return os.uname().sysname == "Linux"

@@ -16,7 +16,8 @@ from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import quote_output
 from claudebench.work.runner.project.commands import ProjectCommands
-from claudebench.work.worktrees.sandbox_advice import find_clues, write_advice
+from claudebench.work.runner.project.sandbox_choice import describe_sandbox, may_offer_to_leave, offer_to_leave
+from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, find_clues, write_advice
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from claudebench.work.runner.project.dialogue import ProjectDialogue
 
 HOW_TO_COMPARE = "To compare, run it in your own checkout."
-NO_CLUE = f"The output names nothing that the sandbox withholds. {HOW_TO_COMPARE}"
+NO_CLUE = f"The output names nothing that the sandbox withholds. {HOW_TO_COMPARE}\n{LAST_RESORT}"
 
 
 class SandboxDiagnosis:
@@ -49,25 +50,25 @@ class SandboxDiagnosis:
         """Return whether a project has a sandbox in which its commands have never passed."""
         return bool(project.sandbox) and not self._passes.get(ProjectCommands.of(project).digest)
 
-    async def examine(self, project: Project, target: str, failure: CheckResult, *, is_shown: bool) -> None:
-        """Report whether the sandbox has caused a failure on the commit `target`.
+    async def examine(self, project: Project, target: str, failure: CheckResult, *, is_trial: bool) -> bool:
+        """Report whether the sandbox has caused a failure on `target`. Return whether the user has switched it off.
 
-        `is_shown` means that the failure's output is on the screen already.
+        That is offered only after a trial, whose output is on the screen already.
 
         Raises:
-            SettingsError: the commands pass outside the sandbox.
+            SettingsError: the commands pass outside the sandbox, and it stays on.
         """
         self.suspects_sandbox = False
         self.has_clue = False
         if not project.sandbox:
-            return
+            return False
         async with Worktrees(self._checkout, project).lock_check_worktree() as files:
             clues = await find_clues(files, project, failure)
         if not any(clues) and not self.is_unproven(project):
-            return
+            return False
         step = "check" if failure.command == project.check else "setup"
         subject = f"{step} `{failure.command}`"
-        if not is_shown:
+        if not is_trial:
             self._dialogue.show_output(quote_output(f"The {subject} fails in the sandbox.", failure.output))
         advice = write_advice(clues, project, self._checkout.main)
         outside = await self._run_outside(project, target, only_setup=step == "setup")
@@ -81,7 +82,14 @@ class SandboxDiagnosis:
         else:
             self._dialogue.show(f"The {subject} passes outside the sandbox and fails inside it.\n{advice}")
             self._dialogue.show(f"Then type: claudebench work {ProjectCommands.of(project).options}")
-            raise SettingsError(f"the {step} fails only in the sandbox. Give it what it needs, or pass --no-sandbox")
+            if not is_trial or not may_offer_to_leave(self._checkout.main, self._dialogue):
+                raise SettingsError(
+                    f"the {step} fails only in the sandbox. Give it what it needs, or pass --no-sandbox"
+                )
+            offer_to_leave(self._checkout.main, self._dialogue)
+            self._dialogue.show(describe_sandbox(replace(project, sandbox=False)))
+            return True
+        return False
 
     async def _run_outside(self, project: Project, target: str, *, only_setup: bool) -> CheckResult | None:
         """Run the commands without the sandbox. Return None if that is not allowed."""

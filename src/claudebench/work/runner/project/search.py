@@ -56,7 +56,10 @@ class CommandTrial(NamedTuple):
 
 
 class CommandSearch:
-    """One search for the commands of `project`. Trials run on `commit`, the target's tip."""
+    """One search for the commands of `project`. Trials run on `commit`, the target's tip.
+
+    `project` changes if the user switches the sandbox off after a trial.
+    """
 
     def __init__(
         self,
@@ -69,8 +72,8 @@ class CommandSearch:
         diagnosis: SandboxDiagnosis,
     ) -> None:
         self._checkout = checkout
-        self._project = project
-        self._commit = commit
+        self.project = project
+        self.commit = commit
         self._dialogue = dialogue
         self._agent = agent
         self._diagnosis = diagnosis
@@ -103,7 +106,7 @@ class CommandSearch:
 
     async def try_commands(self, commands: ProjectCommands) -> CommandTrial:
         """Run the commands once, and show the result. Raises `SettingsError` if they fail only in the sandbox."""
-        project = msgspec.structs.replace(self._project, setup=commands.setup, check=commands.check)
+        project = msgspec.structs.replace(self.project, setup=commands.setup, check=commands.check)
         worktrees = Worktrees(self._checkout, project)
         await self._screener.load_values()
         read_step = partial(worktrees.check_progress.describe, self._screener.mask)
@@ -118,7 +121,9 @@ class CommandSearch:
         if result.has_failed:
             self._dialogue.show_output(quote_output(f"{trial.verdict}.", result.output))
             self._dialogue.show(f"The whole output is in {self._log_path}")
-            await self._diagnosis.examine(project, self._commit, result, is_shown=True)
+            if await self._diagnosis.examine(project, self.commit, result, is_trial=True):
+                self.project = msgspec.structs.replace(self.project, sandbox=False, sandbox_by_default=False)
+                return await self.try_commands(commands)
         elif commands.check:
             heading = f"{trial.verdict} ({result.seconds:.0f} s)."
             self._dialogue.show_output(quote_output(heading, result.output, PASS_LINES_SHOWN, failures_max=0))
@@ -135,10 +140,10 @@ class CommandSearch:
                 if log.tell() < LOG_BYTES_MAX:
                     log.write(output)
 
-            return await worktrees.run_trial(self._commit, write)
+            return await worktrees.run_trial(self.commit, write)
 
     async def _try_guess(self, setup: str | None) -> CommandTrial | None:
-        directory = self._project.directory
+        directory = self.project.directory
         guess = propose(self._checkout.top, directory)
         if not guess.check:
             self._dialogue.show("No tests were found.")
@@ -202,14 +207,14 @@ class CommandSearch:
                 f"{trial.result.output}"
             )
         try:
-            proposal = await self._agent.propose(Worktrees(self._checkout, self._project), self._commit, earlier_try)
+            proposal = await self._agent.propose(Worktrees(self._checkout, self.project), self.commit, earlier_try)
         except NoProposal as error:
             self._dialogue.show_output(str(error))
             return None
         await self._show_explanation(proposal.explanation)  # first, so that it cannot push the commands off the screen
         commands = proposal.commands
         heading = f"{self._agent.name} proposes"
-        return commands if confirm_commands(self._dialogue, heading, commands, self._project) else None
+        return commands if confirm_commands(self._dialogue, heading, commands, self.project) else None
 
     async def _show_explanation(self, explanation: str) -> None:
         """Show the start of the agent's last message."""
@@ -230,7 +235,7 @@ class CommandSearch:
         check = self._ask_for_command("Check command, which each change must pass", earlier.check)
         if not check and not self._dialogue.confirm("Let work land unchecked?"):
             return None
-        return ProjectCommands(setup=setup, check=check, directory=self._project.directory)
+        return ProjectCommands(setup=setup, check=check, directory=self.project.directory)
 
 
 def confirm_commands(dialogue: ProjectDialogue, heading: str, commands: ProjectCommands, project: Project) -> bool:

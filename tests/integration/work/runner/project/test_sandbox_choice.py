@@ -1,4 +1,4 @@
-"""How `claudebench work` offers the sandbox, and explains commands that fail only inside it."""
+"""How `claudebench work` applies the sandbox's settings, and explains commands that fail only inside it."""
 
 from __future__ import annotations
 
@@ -12,14 +12,13 @@ from tests.integration.repositories import commit_files, git
 from claudebench.base.machine.project import (
     Project,
     load,
-    load_sandbox_settings,
     projects_file,
     remember,
     remember_sandbox,
 )
 from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.remedies import advise_on_namespaces
-from claudebench.work.runner.project.sandbox_choice import choose_sandbox, is_sandbox_chosen
+from claudebench.work.runner.project.sandbox_choice import is_work_sandboxed
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -37,18 +36,6 @@ def set_line(line: str) -> None:
     file.write_text(f"{file.read_text()}{line}\n")
 
 
-@pytest.mark.needs("bwrap")
-@pytest.mark.parametrize(("answer", "is_on"), [("", True), ("n", False)])
-async def test_the_offer_is_made_once(user: ScriptedUser, backlog: Backlog, answer: str, *, is_on: bool) -> None:
-    """It needs a terminal, and its answer is saved before any commands are."""
-    assert choose_sandbox(backlog.shop, user, option=None) is None
-    assert not projects_file().exists()
-    user.prepare(answer)
-    assert choose_sandbox(backlog.shop, user, option=None) is is_on
-    assert choose_sandbox(backlog.shop, user, option=None) is is_on
-    assert load(backlog.shop) is None
-
-
 @pytest.mark.usefixtures("user")
 async def test_saving_commands_keeps_the_sandbox_settings(backlog: Backlog) -> None:
     """A worker that started earlier undoes neither the switch nor a list."""
@@ -57,20 +44,6 @@ async def test_saving_commands_keeps_the_sandbox_settings(backlog: Backlog) -> N
     remember_sandbox(backlog.shop, is_on=True)
     remember(backlog.shop, Project(target="main", sandbox=False, sandbox_read=("~/old",)))
     assert load(backlog.shop) == Project(target="main", sandbox=True, sandbox_read=("~/new",))
-
-
-async def test_a_sandbox_that_cannot_start_stops_the_run(
-    user: ScriptedUser, backlog: Backlog, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It is not offered either, and only the user can switch it off."""
-    monkeypatch.setenv("PATH", "")
-    user.prepare("y")
-    assert choose_sandbox(backlog.shop, user, option=None) is None
-    remember_sandbox(backlog.shop, is_on=True)
-    with pytest.raises(SettingsError, match=r"not installed|not available"):
-        choose_sandbox(backlog.shop, user, option=None)
-    choose_sandbox(backlog.shop, user, option=False)
-    assert load_sandbox_settings(backlog.shop).sandbox is False
 
 
 @pytest.mark.parametrize(
@@ -184,10 +157,10 @@ async def test_the_choice_covers_the_whole_clone(backlog: Backlog) -> None:
     git(backlog.shop, "worktree", "add", "../linked")
     folder = backlog.home / "linked/docs"
     folder.mkdir()
-    assert not await is_sandbox_chosen(folder)
+    assert not await is_work_sandboxed(folder)
     remember_sandbox(backlog.shop, is_on=True)
-    assert await is_sandbox_chosen(folder)
-    assert not await is_sandbox_chosen(backlog.home)
+    assert await is_work_sandboxed(folder)
+    assert not await is_work_sandboxed(backlog.home)
 
 
 @pytest.mark.usefixtures("user")
