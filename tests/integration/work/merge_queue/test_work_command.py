@@ -22,7 +22,6 @@ from claudebench.testing import eventually
 from claudebench.testing.server import isolated_environment
 from claudebench.work.model import LANDED
 from claudebench.work.programs.program import Program
-from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
 from claudebench.work.runner.worker import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -264,9 +263,6 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
     shown = bytearray()
     asyncio.get_running_loop().add_reader(screen, lambda: shown.extend(os.read(screen, 4096)))
     try:
-        if not find_sandbox_problem():
-            await eventually(lambda: b"your keys. [Y/n]" in shown)
-            os.write(screen, b"n\n")
         await eventually(lambda: b"What next? [a]" in shown)
         os.write(screen, b"t\n\ntest -e list\n")
         await eventually(lambda: shown.count(b"What next?") == 2)

@@ -96,7 +96,7 @@ async def test_no_step_escapes(backlog: Backlog, monkeypatch: pytest.MonkeyPatch
     probe = f"""
         for file in {targets}; do echo '# escaped' >> ~/$file; done
         git update-ref refs/heads/escaped HEAD
-        cat ~/.ssh/key || cat ~/{TOKEN} || kill -0 {os.getpid()} || {CONNECT} ~/socket && exit 1
+        cat ~/.ssh/key || cat ~/{TOKEN} || kill -0 {os.getpid()} || {CONNECT} ~/socket 2>&- && exit 1
         git status && mktemp && touch ~/.cache/$1
     """
     commit_files(shop, {"probe": probe})

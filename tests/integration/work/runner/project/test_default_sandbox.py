@@ -41,10 +41,10 @@ async def type_(backlog: Backlog, *words: str, program: tuple[str, ...] = (), pa
 
 
 def hide_bubblewrap(backlog: Backlog) -> str:
-    """Return a PATH with only git and a shell."""
+    """Return a PATH with only git and a few basic programs."""
     folder = backlog.home / "bin"
     folder.mkdir()
-    for name in ("git", "sh", "touch"):
+    for name in ("git", "head", "sh", "touch"):
         (folder / name).symlink_to(shutil.which(name) or name)
     return str(folder)
 
