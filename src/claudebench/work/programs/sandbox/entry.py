@@ -11,8 +11,10 @@ SIGTERM is blocked from the start, in bubblewrap too: the supervisor sends it to
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import signal
+import struct
 import sys
 from contextlib import suppress
 
@@ -22,13 +24,31 @@ NOT_EXECUTABLE = 126
 ALL_OTHER_PROCESSES = -1
 KEYCTL = {"x86_64": 250, "aarch64": 219}
 KEYCTL_JOIN_SESSION_KEYRING = 1
+KEY_CALLS = {0xC000003E: (248, 250), 0x40000003: (286, 288), 0xC00000B7: (217, 219), 0x40000028: (309, 311)}
+"""The range of the system calls add_key, request_key and keyctl, for x86-64, i386, AArch64 and ARM (linux/audit.h)."""
+KILLED_FIRST = b"1000"  # the highest oom_score_adj
+
+# For seccomp(2): the operations of classic BPF, offsets in `struct seccomp_data`, and a filter's results.
+LOAD = 0x20
+AND = 0x54
+IF_EQUAL = 0x15
+IF_ABOVE = 0x25
+IF_AT_LEAST = 0x35
+RETURN = 0x06
+CALL_NUMBER = 0
+ARCHITECTURE = 4
+WITHOUT_X32_BIT = 0xBFFFFFFF
+ALLOW = 0x7FFF0000
+FAIL = 0x00050000
+PR_SET_SECCOMP = 22
+SECCOMP_MODE_FILTER = 2
 
 
 def main(start_file: int, command: list[str]) -> int:
     """Run the program, end what it leaves behind, and return its exit code as a shell would."""
     directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
     environment = dict(assignment.split(b"=", 1) for assignment in assignments)
-    _leave_user_session()
+    _close_keyrings()
     os.ftruncate(start_file, 0)
     _close_inherited_files()
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # process 1 receives only the signals that it handles
@@ -43,10 +63,27 @@ def main(start_file: int, command: list[str]) -> int:
     return code
 
 
-def _leave_user_session() -> None:
-    """Give up the session's keyring, which no mount hides."""
-    if keyctl := KEYCTL.get(os.uname().machine):
-        ctypes.CDLL(None).syscall(keyctl, KEYCTL_JOIN_SESSION_KEYRING, None)
+def _close_keyrings() -> None:
+    """Make the kernel seem to have no keyrings. No namespace hides them: any process can link its user's keyring."""
+    libc = ctypes.CDLL(None)
+    if keyctl := KEYCTL.get(os.uname().machine):  # the kernel itself also searches the session's keyring
+        libc.syscall(keyctl, KEYCTL_JOIN_SESSION_KEYRING, None)
+    steps = []  # each has an operation, the number of steps to skip if it is true and if it is false, and an operand
+    for architecture, (first, last) in KEY_CALLS.items():
+        steps += [
+            (LOAD, 0, 0, ARCHITECTURE),
+            (IF_EQUAL, 0, 5, architecture),
+            (LOAD, 0, 0, CALL_NUMBER),
+            (AND, 0, 0, WITHOUT_X32_BIT),
+            (IF_AT_LEAST, 0, 2, first),
+            (IF_ABOVE, 1, 0, last),
+            (RETURN, 0, 0, FAIL | errno.ENOSYS),
+        ]
+    steps.append((RETURN, 0, 0, ALLOW))
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+    program = struct.pack("HP", len(steps), ctypes.addressof(code))
+    if libc.prctl(PR_SET_SECCOMP, ctypes.c_ulong(SECCOMP_MODE_FILTER), program) < 0:
+        sys.exit("this kernel has no seccomp filters, which are needed to close its keyrings")
 
 
 def _close_inherited_files() -> None:
@@ -59,6 +96,8 @@ def _execute(command: list[str], directory: bytes, environment: dict[bytes, byte
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    with suppress(OSError), open("/proc/self/oom_score_adj", "wb") as file:  # noqa: PTH123 - pathlib is slow to import
+        file.write(KILLED_FIRST)
     try:
         os.chdir(directory)
         os.execvpe(command[0], command, environment)  # noqa: S606 - without a shell

@@ -23,6 +23,7 @@ SYSTEM_PATHS = (
 SYSTEM_SETTINGS = ("/etc", "/usr/local/etc")
 TEMPORARY_FOLDERS = ("/tmp", "/var/tmp")  # noqa: S108 - private ones
 KERNEL_CONTROLS = ("/proc/sys", "/proc/sysrq-trigger")  # root can write them without any capability
+KEY_NAMES = Path("/proc/keys")
 
 
 class SandboxFileTree:
@@ -61,17 +62,17 @@ class SandboxFileTree:
         self._mask_hidden_paths()
         options = []
         for folder in TEMPORARY_FOLDERS:
-            options += ["--tmpfs", folder]
+            options += ["--dir", folder]
         for target in sorted(self._mounts):  # a folder comes before its content
             self._prepare_mount_point(self._mounts[target])
             options += self._format(self._mounts[target])
         for link, destination in self._links.items():
             if not self._find_parent(link):
                 options += ["--symlink", str(destination), str(link)]
-        if os.geteuid() == 0:
-            for path in KERNEL_CONTROLS:
-                options += ["--ro-bind-try", path, path]
-        return options
+        for target in self._masks:  # last, because the mount points in them had to be created
+            if self._mounts[target].source.is_dir():
+                options += ["--remount-ro", str(target)]
+        return options + _cover_kernel_files()
 
     def _resolve(self, target: Path) -> Path | None:
         """Return where a path leads in the sandbox, or None if a sandbox may have redirected it."""
@@ -150,6 +151,16 @@ def list_entries(folder: Mount) -> list[Mount]:
     source = folder.source.resolve()
     entries = [entry for entry in source.iterdir() if source in Path(os.path.realpath(entry)).parents]
     return [Mount(entry, folder.target / entry.name) for entry in entries]
+
+
+def _cover_kernel_files() -> list[str]:
+    """Return the mounts in /proc that root needs. They keep a nested sandbox from mounting its own /proc."""
+    if os.geteuid() != 0:
+        return []
+    options = ["--ro-bind", os.devnull, str(KEY_NAMES)] if KEY_NAMES.exists() else []
+    for path in KERNEL_CONTROLS:
+        options += ["--ro-bind-try", path, path]
+    return options
 
 
 def _source_of(target: Path, parent: Mount) -> Path:
