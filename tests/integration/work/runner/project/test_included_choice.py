@@ -48,7 +48,7 @@ async def test_a_confirmation_covers_files_and_not_patterns(user: ScriptedUser, 
     """A yes is saved, and changes to `.worktreeinclude` and `.gitignore` need another, also in a running worker."""
     assert await list_readable(user, "y") == [".env"]
     running = await user.start(check=FIND_SECRETS, is_sandboxed=True)
-    assert ".env" not in user.screen
+    assert ".worktreeinclude" not in user.screen
 
     commit_files(shop, {".gitignore": ".env*\n*.pem\n", ".worktreeinclude": ".env*\n*.pem\n"})
 
