@@ -157,7 +157,7 @@ def _cover_kernel_files() -> list[str]:
     """Return the mounts in /proc that root needs. They keep a nested sandbox from mounting its own /proc."""
     if os.geteuid() != 0:
         return []
-    options = ["--ro-bind", os.devnull, str(KEY_NAMES)] if KEY_NAMES.exists() else []
+    options = ["--dev-bind", os.devnull, str(KEY_NAMES)] if KEY_NAMES.exists() else []
     for path in KERNEL_CONTROLS:
         options += ["--ro-bind-try", path, path]
     return options
