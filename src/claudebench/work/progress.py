@@ -83,6 +83,7 @@ class ProgressKind(Enum):
     # The worker as a whole.
     ACCOUNTS = auto()
     SANDBOX = auto()
+    REFUSED = auto()  # a sandbox has refused a host or port; `subject` names its worktree
     FORGE = auto()
     FORGE_PROBLEM = auto()
     FORGE_RECOVERED = auto()
@@ -171,6 +172,7 @@ LABELS = {
     ProgressKind.CLOSED: "closed",
     ProgressKind.ACCOUNTS: "accounts",
     ProgressKind.SANDBOX: "sandbox",
+    ProgressKind.REFUSED: "refused",
     ProgressKind.FORGE: "forge",
     ProgressKind.FORGE_PROBLEM: "forge problem",
     ProgressKind.FORGE_RECOVERED: "forge recovered",

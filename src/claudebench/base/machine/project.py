@@ -6,6 +6,7 @@ The user's choices are in `projects.toml`, beside the user's settings, where the
 from __future__ import annotations
 
 from contextlib import contextmanager
+from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
@@ -23,6 +24,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
+class SandboxNetwork(StrEnum):
+    """Which hosts a sandbox reaches, besides the entries of `sandbox_hosts`."""
+
+    PUBLIC = "public"  # every public host
+    LISTED = "listed"  # none
+
+
 class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The user's sandbox settings for one repository. They can exist before any commands are saved.
 
@@ -33,6 +41,8 @@ class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
             A relative one names a file or folder of the checkout, and lets `.worktreeinclude` copy it.
         sandbox_write: further paths that they can read and write.
         sandbox_variables: the names of variables that they get although these hold secrets.
+        sandbox_network: which hosts they reach; None if the user has not chosen, which counts as `PUBLIC`.
+        sandbox_hosts: further hosts and ports that they reach, such as `example.com` or `localhost:5432`.
     """
 
     sandbox: bool | None = None
@@ -40,6 +50,8 @@ class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     sandbox_read: tuple[str, ...] = ()
     sandbox_write: tuple[str, ...] = ()
     sandbox_variables: tuple[str, ...] = ()
+    sandbox_network: SandboxNetwork | None = None
+    sandbox_hosts: tuple[str, ...] = ()
 
 
 class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -124,6 +136,15 @@ def remember_readable(main_checkout: Path, entries: Sequence[str]) -> None:
         table.setdefault("sandbox_read", []).extend(entries)
 
 
+def add_sandbox_hosts(main_checkout: Path, entries: Sequence[str]) -> None:
+    """Add entries to a repository's `sandbox_hosts`, unless it has them. Raises `SettingsError`."""
+    with _editing_table(main_checkout) as table:
+        saved = table.setdefault("sandbox_hosts", [])
+        for entry in entries:
+            if entry not in saved:
+                saved.append(entry)
+
+
 def follow_move(main_checkout: Path) -> None:
     """Give a repository whose folder was renamed or moved the table of its former path. Raises `SettingsError`."""
     find_workspace(main_checkout)  # this notices the move
@@ -142,7 +163,7 @@ def follow_move(main_checkout: Path) -> None:
 
 
 @contextmanager
-def _editing_table(main_checkout: Path) -> Iterator[MutableMapping[str, object]]:
+def _editing_table(main_checkout: Path) -> Iterator[MutableMapping[str, Any]]:
     """Yield a repository's table, and save it after the block."""
     with _editing_file(main_checkout) as tables:
         yield tables.setdefault(stored_path(str(main_checkout)), {})

@@ -87,7 +87,10 @@ class WorkerDisplay:
 
     def _print_message(self, event: ProgressEvent) -> None:
         """Print an event that belongs to no attempt."""
-        if event.subject:
+        if event.kind is ProgressKind.REFUSED:  # it ends with a command, which must not be cut
+            line = _format_event(event.subject or "", event.label, mask_text(event.text))
+            self._print(line, event, {"subject": event.subject})
+        elif event.subject:
             self._print(_format_line(event.subject, event), event, {"subject": event.subject})
         elif event.subject is None:
             self._print(mask_text(event.text), event)

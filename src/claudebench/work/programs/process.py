@@ -11,7 +11,7 @@ from signal import SIGKILL
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING
 
-from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted, confine
+from claudebench.work.programs.sandbox.bubblewrap import Confinement, SandboxNotStarted, confine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -30,7 +30,7 @@ async def run_program(
     cwd: Path | None = None,
     env: Mapping[str, str] | None = None,
     kept_open: Sequence[int] = (),
-    mount_options: Sequence[str] | None = None,
+    confinement: Confinement | None = None,
 ) -> int:
     """Run a program without a shell and return its exit code, or 128 + N after signal N.
 
@@ -44,13 +44,13 @@ async def run_program(
         cwd: the working directory.
         env: the environment.
         kept_open: file descriptors, such as locks, that stay open until all processes have ended.
-        mount_options: the files of the sandbox in which it runs, from `Sandbox.mounted`. None: no sandbox.
+        confinement: the sandbox in which it runs, from `Sandbox.open`. None: no sandbox.
 
     Raises:
         OSError: the program cannot be started, for example because its arguments are too long.
         SandboxNotStarted: bubblewrap has failed.
     """
-    if mount_options is None:
+    if not confinement:
         return await _run(command, stdin=stdin, on_output=on_output, cwd=cwd, env=env, kept_open=kept_open)
     output_end = bytearray()
 
@@ -58,7 +58,7 @@ async def run_program(
         output_end[:] = (output_end + output)[-SANDBOX_ERROR_BYTES_MAX:]
         on_output(output)
 
-    with confine(command, mount_options, cwd or Path.cwd(), env or {}) as confined:
+    async with confine(command, confinement, cwd or Path.cwd(), env or {}) as confined:
         code = await _run(
             ("--block-sigterm", *confined.arguments),
             stdin=stdin,

@@ -50,6 +50,7 @@ from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
 from claudebench.work.programs.recovery import RunRecovery, conclude_failure
+from claudebench.work.programs.sandbox.network.notices import RefusalNotices
 from claudebench.work.programs.sandbox.policy import SandboxAccess
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind, ignore_progress
 
@@ -63,6 +64,7 @@ if TYPE_CHECKING:
     from claudebench.work.programs.failure import RunFailure
     from claudebench.work.programs.pool import ProgramPool
     from claudebench.work.programs.program import Launch, Program
+    from claudebench.work.programs.sandbox.bubblewrap import Confinement
 
 END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
 CUT = "[ClaudeBench: the output is too long; the rest is not stored]"
@@ -318,7 +320,7 @@ class ProgramRunner:
         output = ProgramOutput(job, self.emit, partial(self._read_line, run))
         watchers: list[asyncio.Task[None]] = []
         try:
-            async with _surroundings(run.program, run.assignment, command[0], environment) as (inherited, mounts):
+            async with self._surround(run, command[0], environment) as (inherited, confinement):
                 env = {**inherited, **self.variables, **variables}
                 env = await self._replace_token(job, run.program, run.assignment, env)
                 watchers = self._start_watchers(run)
@@ -330,7 +332,7 @@ class ProgramRunner:
                         cwd=run.assignment.directory,
                         env=env | _task_variables(job),
                         kept_open=kept_open,
-                        mount_options=mounts,
+                        confinement=confinement,
                     )
         except TimeoutError:  # a budget also stops the program by expiring the limit
             run.is_timed_out = not run.stop.is_requested and not run.ending.is_over_budget
@@ -344,6 +346,28 @@ class ProgramRunner:
                 watcher.cancel()
             output.finish()
         run.ending.output = str(output)
+
+    @asynccontextmanager
+    async def _surround(
+        self, run: ProgramRun, executable: str, environment: Mapping[str, str]
+    ) -> AsyncIterator[tuple[Mapping[str, str], Confinement | None]]:
+        """Yield the environment of one run, and its sandbox if it has one."""
+        program = run.program
+        sandbox = run.assignment.sandbox
+        if not sandbox:
+            yield environment, None
+            return
+        access = await sandbox.prepare(environment, executable)
+        scripts = filter(os.path.isfile, () if program.choice else program.command)  # as in `-- sh ~/agent.sh`
+        access += SandboxAccess(sandbox.mount_scripts(map(Path, scripts)))
+        notices = RefusalNotices(self.client, run.job)
+        with program.sandbox_access(sandbox, run.assignment) as program_access:
+            access += program_access
+            async with sandbox.open(access, notices.tell_agent) as confinement:
+                try:
+                    yield access.variables, confinement
+                finally:
+                    await notices.record(confinement.gate.refusals)
 
     async def _conclude(self, run: ProgramRun) -> Ending:
         """Complete the ending of a program that no longer runs, with its report."""
@@ -500,24 +524,6 @@ class ProgramRunner:
                     log.warning("%s; trying again", error)
                 is_logged = True
                 await asyncio.sleep(RETRY_S)
-
-
-@asynccontextmanager
-async def _surroundings(
-    program: Program, assignment: Assignment, executable: str, environment: Mapping[str, str]
-) -> AsyncIterator[tuple[Mapping[str, str], list[str] | None]]:
-    """Yield the environment of one run, and the mount options of its sandbox, if it has one."""
-    sandbox = assignment.sandbox
-    if not sandbox:
-        yield environment, None
-        return
-    access = await sandbox.prepare(environment, executable)
-    scripts = filter(os.path.isfile, () if program.choice else program.command)  # as in `-- sh ~/agent.sh`
-    access += SandboxAccess(sandbox.mount_scripts(map(Path, scripts)))
-    with program.sandbox_access(sandbox, assignment) as program_access:
-        access += program_access
-        async with sandbox.mounted(access.mounts) as mount_options:
-            yield access.variables, mount_options
 
 
 def _carry_over(earlier: RunReport, later: RunReport) -> None:

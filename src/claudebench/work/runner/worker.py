@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from claudebench.client.records.change import CheckResult
     from claudebench.client.worker.job import Job
     from claudebench.work.programs.program import Program
+    from claudebench.work.programs.sandbox.network.refusals import NetworkRefusal
     from claudebench.work.runner.forge_plan import ForgePlan
     from claudebench.work.runner.forge_run import ForgeConnection, ForgeRun
     from claudebench.work.runner.project.choice import ProjectChoice
@@ -284,6 +285,7 @@ async def open_worker(
         repository.checker.begin_target_repair()
     attempts = RunningAttempts()
     async with AsyncExitStack() as opened:
+        opened.enter_context(plan.worktrees.network.reporting(partial(_report_refusal, view.emit)))
         opened.push_async_callback(attempts.cancel)
         if not submitted:
             opened.enter_context(hold_project_folder(repository.state_dir, repository.project.directory))
@@ -403,6 +405,11 @@ async def _report_missing_sandbox(client: AsyncClient, plan: WorkerPlan, emit: E
         text = f"{list_names(task_ids)} came from the sandbox and can run only there; type: claudebench work --sandbox"
         emit(ProgressEvent(ProgressKind.UNSERVED, text, json_fields={"tasks": task_ids}))
     return bool(task_ids)
+
+
+def _report_refusal(emit: Emit, worktree_name: str, refusal: NetworkRefusal) -> None:
+    details = {"entry": refusal.entry, "canBeAllowed": refusal.can_be_allowed}
+    emit(ProgressEvent(ProgressKind.REFUSED, str(refusal), subject=worktree_name, json_fields=details))
 
 
 async def _report_unattended(client: AsyncClient, emit: Emit) -> None:

@@ -18,8 +18,9 @@ from claudebench.work.worktrees.failure_logs import LOG_BYTES_MAX, mark_missing_
 from claudebench.work.worktrees.plain_output import PlainOutput
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Mapping
 
+    from claudebench.work.programs.sandbox.bubblewrap import Confinement
     from claudebench.work.worktrees.failure_logs import FailureLogs
 
 NOT_FOUND = 127  # the shell's exit code for an unknown command
@@ -57,12 +58,12 @@ async def run_shell(
     on_output: Callable[[bytes], None],
     *,
     logs: FailureLogs,
-    mount_options: Sequence[str] | None = None,
+    confinement: Confinement | None = None,
 ) -> CheckResult:
     """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it.
 
     `lock` is a lock's file descriptor, which stays open until all these processes have ended.
-    With `mount_options`, it runs in a sandbox. After a failure, `logs` gets the whole output.
+    With `confinement`, it runs in a sandbox. After a failure, `logs` gets the whole output.
     """
     plain = PlainOutput(LOG_BYTES_MAX)
     summary = SummarySearch()
@@ -87,7 +88,7 @@ async def run_shell(
                 cwd=Path(env["PWD"]),
                 env=env,
                 kept_open=(lock,),
-                mount_options=mount_options,
+                confinement=confinement,
             )
     except TimeoutError:
         code = 1
@@ -95,6 +96,9 @@ async def run_shell(
         add(f"\n[ClaudeBench: the time limit of {timeout_s:g} s was exceeded]\n".encode())
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
+    if code and confinement:
+        for refusal in confinement.gate.refusals:
+            add(f"[ClaudeBench: {refusal}]\n".encode())
     summary.add(plain.finish())
     output = keep_last_words(plain.tail[-CHECK_BYTES_MAX:].decode(errors="replace"), CHECK_BYTES_MAX).strip()
     has_tests = summary.has_found or shows_tests(output)

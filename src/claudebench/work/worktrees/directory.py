@@ -28,6 +28,7 @@ from claudebench.work.git.command import Git, GitError
 from claudebench.work.model import RoundState
 from claudebench.work.programs.eraser import discard
 from claudebench.work.programs.sandbox.git_view import GitView
+from claudebench.work.programs.sandbox.policy import SandboxAccess
 from claudebench.work.programs.sandbox.sandbox import Sandbox, sandbox_folder
 from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.worktrees.check import SetupFailed, run_shell
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 
     from claudebench.base.machine.project import Project
     from claudebench.work.programs.sandbox.admission import FileAdmission
+    from claudebench.work.programs.sandbox.network.refusals import NetworkLog
     from claudebench.work.programs.sandbox.policy import Mount
     from claudebench.work.worktrees.checkout import Checkout
 
@@ -200,7 +202,15 @@ class WorktreeDirectory:
     """The files and git metadata of a worktree whose `lock` this process holds. Without a branch, HEAD is detached."""
 
     def __init__(
-        self, checkout: Checkout, path: Path, branch: str, lock: int, record: WorktreeRecord, *, project: Project
+        self,
+        checkout: Checkout,
+        path: Path,
+        branch: str,
+        lock: int,
+        record: WorktreeRecord,
+        *,
+        project: Project,
+        network: NetworkLog,
     ) -> None:
         self.checkout = checkout
         self.path = path
@@ -224,6 +234,7 @@ class WorktreeDirectory:
                 checkouts=(checkout.main, checkout.top),
                 repository=GitView(self.git, self.git_dir, checkout.common_dir, branch),
                 project=project,
+                network=network,
             )
 
     @property
@@ -446,9 +457,9 @@ class WorktreeDirectory:
         if not self.sandbox:
             return await run_shell(command, environment, timeout_s, self.lock, on_output, logs=logs)
         access = await self.sandbox.prepare(environment, command.partition(" ")[0], can_move_refs=True)
-        async with self.sandbox.mounted([*access.mounts, *mounts]) as options:
+        async with self.sandbox.open(access + SandboxAccess(mounts)) as confinement:
             return await run_shell(
-                command, access.variables, timeout_s, self.lock, on_output, logs=logs, mount_options=options
+                command, access.variables, timeout_s, self.lock, on_output, logs=logs, confinement=confinement
             )
 
     async def set_up(

@@ -28,6 +28,7 @@ from claudebench.work.git.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, RoundState, Snapshot, WorktreeLocation, list_names
 from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
 from claudebench.work.programs.sandbox.caches import SandboxCaches
+from claudebench.work.programs.sandbox.network.refusals import NetworkLog
 from claudebench.work.programs.sandbox.user_paths import list_lasting_paths
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
@@ -571,6 +572,7 @@ class Worktrees:
         self._prefix = prefix
         self._worktrees_dir = checkout.main.with_name(f"{checkout.main.name}.worktrees")
         self.sandbox_caches = SandboxCaches(self._worktrees_dir)
+        self.network = NetworkLog()
         self.check_path = self._worktrees_dir / "check"
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
         self.check_progress = CheckProgress()  # of the first check worktree
@@ -747,7 +749,13 @@ class Worktrees:
                     with reserve_port(record.port) as reservation, caches:
                         record.port = reservation.getsockname()[1]
                         files = WorktreeDirectory(
-                            self.checkout, path, branch, lock.fileno(), record, project=self.project
+                            self.checkout,
+                            path,
+                            branch,
+                            lock.fileno(),
+                            record,
+                            project=self.project,
+                            network=self.network,
                         )
                         try:
                             if record.base:

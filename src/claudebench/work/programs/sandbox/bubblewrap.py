@@ -2,26 +2,36 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
+import json
 import os
 import shutil
+import socket
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
+from select import select
+from subprocess import PIPE, Popen
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.git import absolute_search_paths
-from claudebench.work.programs.sandbox.remedies import advise_installation, advise_on_namespaces
+from claudebench.work.programs.sandbox.entry import NETWORK_READY
+from claudebench.work.programs.sandbox.network.namespace import configure_network
+from claudebench.work.programs.sandbox.remedies import LOAD_NETWORK_MODULES, advise_installation, advise_on_namespaces
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import AsyncIterator, Mapping, Sequence
+
+    from claudebench.work.programs.sandbox.network.gate import Gate
 
 ENTRY = Path(__file__).resolve().with_name("entry.py")
+PYTHON = os.path.realpath(sys.executable)
 ENTRY_INSIDE = "/.claudebench-entry.py"  # under uvx, its own path is in `~/.cache`, where another task could swap it
 ISOLATION = (
-    "--unshare-user", "--unshare-pid", "--unshare-ipc", "--cap-drop", "ALL", "--new-session",
+    "--unshare-user", "--unshare-pid", "--unshare-ipc", "--unshare-net", "--cap-drop", "ALL", "--new-session",
     "--as-pid-1", "--die-with-parent", "--dev", "/dev", "--proc", "/proc", "--chdir", "/",
 )  # fmt: skip
 ROOT_CAPABILITIES = ("--cap-add", "CAP_SETFCAP")  # without it, root cannot start a nested sandbox such as Codex's
@@ -49,17 +59,25 @@ class SandboxNotStarted(OSError):
         return str(self.strerror)
 
 
+class Confinement(NamedTuple):
+    """The sandbox for one run of a program: bubblewrap's options for its files, and its connection to the network."""
+
+    mount_options: Sequence[str]
+    gate: Gate
+
+
 class ConfinedCommand(NamedTuple):
     """A command line that starts with bubblewrap. It must inherit `descriptors`."""
 
     arguments: Sequence[str]
     environment: Mapping[str, str]
     start_file: int
+    gate_channel: int
 
     @property
     def descriptors(self) -> tuple[int, ...]:
         """The open files to pass on. The program in the sandbox gets none of them."""
-        return (self.start_file,)
+        return self.start_file, self.gate_channel
 
     @property
     def has_started(self) -> bool:
@@ -67,27 +85,55 @@ class ConfinedCommand(NamedTuple):
         return os.fstat(self.start_file).st_size == 0
 
 
-@contextmanager
-def confine(
-    command: Sequence[str], mount_options: Sequence[str], directory: Path, environment: Mapping[str, str]
-) -> Iterator[ConfinedCommand]:
+@asynccontextmanager
+async def confine(
+    command: Sequence[str], confinement: Confinement, directory: Path, environment: Mapping[str, str]
+) -> AsyncIterator[ConfinedCommand]:
     """Yield a command that runs in a sandbox, for one start during the block. Raises `SandboxNotStarted`."""
     bubblewrap = _find_bubblewrap()
     if not bubblewrap:
         raise SandboxNotStarted(str(find_sandbox_problem() or ""))
     capabilities = ROOT_CAPABILITIES if os.geteuid() == 0 else ()
-    with TemporaryFile() as start_file:
+    channel, entry_channel = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with TemporaryFile() as start_file, channel, entry_channel:
         assignments = [f"{name}={value}" for name, value in environment.items()]
-        fields = [str(directory), *assignments]
+        fields = [str(entry_channel.fileno()), str(directory), *assignments]
         start_file.write(os.fsencode("\0".join(fields)))
         start_file.flush()
-        entry = (os.path.realpath(sys.executable), "-P", "-S", ENTRY_INSIDE, str(start_file.fileno()))
-        mounts = (*mount_options, "--ro-bind", str(ENTRY), ENTRY_INSIDE)
-        yield ConfinedCommand(
-            arguments=(bubblewrap, *ISOLATION, *capabilities, *mounts, "--", *entry, *command),
-            environment=python_environment(),
-            start_file=start_file.fileno(),
-        )
+        entry = (PYTHON, "-P", "-S", ENTRY_INSIDE, str(start_file.fileno()))
+        mounts = (*confinement.mount_options, "--ro-bind", str(ENTRY), ENTRY_INSIDE)
+        serving = asyncio.create_task(_serve_network(channel, confinement.gate))
+        try:
+            yield ConfinedCommand(
+                arguments=(bubblewrap, *ISOLATION, *capabilities, *mounts, "--", *entry, *command),
+                environment=python_environment(),
+                start_file=start_file.fileno(),
+                gate_channel=entry_channel.fileno(),
+            )
+        finally:
+            serving.cancel()
+            await asyncio.wait([serving])
+
+
+async def _serve_network(channel: socket.socket, gate: Gate) -> None:
+    """Receive the sandbox's network from `entry.py`, let the program start, and run the gate until cancelled."""
+    loop = asyncio.get_running_loop()
+    has_message = asyncio.Event()
+    loop.add_reader(channel, has_message.set)
+    try:
+        await has_message.wait()
+    finally:
+        loop.remove_reader(channel)
+    _, (namespace,), _, _ = socket.recv_fds(channel, 1, 1)
+    try:
+        async with gate.serving(namespace):
+            channel.send(NETWORK_READY)
+            await loop.create_future()
+    except OSError as error:
+        channel.send(os.fsencode(f"its network cannot be configured ({error.strerror or error})"))
+    finally:
+        channel.shutdown(socket.SHUT_WR)  # whatever has happened, `entry.py` must not wait for ever
+        os.close(namespace)
 
 
 def find_sandbox_problem() -> SandboxProblem | None:
@@ -98,15 +144,32 @@ def find_sandbox_problem() -> SandboxProblem | None:
     bubblewrap = _find_bubblewrap()
     if not bubblewrap:
         return SandboxProblem("bubblewrap is not installed", advise_installation())
-    command = (bubblewrap, "--ro-bind", "/", "/", *ISOLATION, "--", "/bin/sh", "-c", ":")
     try:
-        probe = subprocess.run(command, input=b"", capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)  # noqa: S603
+        return _probe(bubblewrap)
     except (OSError, subprocess.TimeoutExpired):
         return SandboxProblem(f"{bubblewrap} does not run", "install bubblewrap again")
-    if probe.returncode == 0:
-        return None
-    reason = " ".join(probe.stderr.decode(errors="replace").split())
-    return SandboxProblem(f"bubblewrap fails ({reason})", advise_on_namespaces(bubblewrap))
+
+
+def _probe(bubblewrap: str) -> SandboxProblem | None:
+    """Start a sandbox with a shell that waits, and configure its network."""
+    with TemporaryFile() as info, ExitStack() as cleanup:
+        options = ("--info-fd", str(info.fileno()), "--ro-bind", "/", "/", *ISOLATION)
+        command = (bubblewrap, *options, "--", "/bin/sh", "-c", "echo && read line")
+        probe = cleanup.enter_context(Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, pass_fds=[info.fileno()]))  # noqa: S603
+        cleanup.callback(probe.kill)
+        assert probe.stdout
+        has_output, _, _ = select([probe.stdout], (), (), PROBE_TIMEOUT_S)
+        if not has_output or not probe.stdout.read(1):
+            _, errors = probe.communicate(timeout=PROBE_TIMEOUT_S)
+            reason = " ".join(errors.decode(errors="replace").split())
+            return SandboxProblem(f"bubblewrap fails ({reason})", advise_on_namespaces(bubblewrap))
+        info.seek(0)
+        try:
+            namespace = cleanup.enter_context(Path(f"/proc/{json.load(info)['child-pid']}/ns/net").open("rb"))
+            configure_network(namespace.fileno(), (), cleanup)
+        except OSError as error:
+            return SandboxProblem(f"a sandbox gets no network ({error.strerror or error})", LOAD_NETWORK_MODULES)
+    return None
 
 
 def python_environment() -> dict[str, str]:

@@ -14,6 +14,7 @@ import ctypes
 import errno
 import os
 import signal
+import socket
 import struct
 import sys
 from contextlib import suppress
@@ -22,6 +23,7 @@ END_WITHIN_S = 10  # as in the supervisor
 NOT_FOUND = 127
 NOT_EXECUTABLE = 126
 ALL_OTHER_PROCESSES = -1
+NETWORK_READY = b"ready"
 KEYCTL = {"x86_64": 250, "aarch64": 219}
 KEYCTL_JOIN_SESSION_KEYRING = 1
 KEY_CALLS = {0xC000003E: (248, 250), 0x40000003: (286, 288), 0xC00000B7: (217, 219), 0x40000028: (309, 311)}
@@ -46,9 +48,10 @@ SECCOMP_MODE_FILTER = 2
 
 def main(start_file: int, command: list[str]) -> int:
     """Run the program, end what it leaves behind, and return its exit code as a shell would."""
-    directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
+    gate_channel, directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
     environment = dict(assignment.split(b"=", 1) for assignment in assignments)
     _close_keyrings()
+    _wait_for_network(int(gate_channel))
     os.ftruncate(start_file, 0)
     _close_inherited_files()
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # process 1 receives only the signals that it handles
@@ -84,6 +87,15 @@ def _close_keyrings() -> None:
     program = struct.pack("HP", len(steps), ctypes.addressof(code))
     if libc.prctl(PR_SET_SECCOMP, ctypes.c_ulong(SECCOMP_MODE_FILTER), program) < 0:
         sys.exit("this kernel has no seccomp filters, which are needed to close its keyrings")
+
+
+def _wait_for_network(gate_channel: int) -> None:
+    """Send this network namespace to the worker, and wait until its gate serves it. Exit if that fails."""
+    with socket.socket(fileno=gate_channel) as channel:
+        socket.send_fds(channel, [b"+"], [os.open("/proc/self/ns/net", os.O_RDONLY)])
+        reply = channel.recv(1_024)
+    if reply != NETWORK_READY:
+        sys.exit(os.fsdecode(reply))
 
 
 def _close_inherited_files() -> None:

@@ -65,7 +65,7 @@ def expand_path(template: str, environment: Mapping[str, str]) -> Path:
 
 def copy_registry_settings(environment: Mapping[str, str], admission: FileAdmission) -> Iterator[SettingsCopy]:
     """Yield a copy without credentials for each of the user's files. `environment` is the sandbox's."""
-    for path, original in _read_files(environment, admission):
+    for path, original in read_user_settings(environment, admission):
         text = CredentialFilter(environment).apply(original, path.suffix)
         certificates = [expand_path(name.strip(), environment) for name in CERTIFICATE_SETTING.findall(text)]
         yield SettingsCopy(path, text, certificates)
@@ -76,7 +76,7 @@ def copy_registry_settings(environment: Mapping[str, str], admission: FileAdmiss
 def list_files_with_credentials(environment: Mapping[str, str]) -> list[Path]:
     """Return the settings files that lose a credential in the sandbox."""
     paths = []
-    for path, text in _read_files(environment, FileAdmission()):
+    for path, text in read_user_settings(environment, FileAdmission()):
         credential_filter = CredentialFilter(environment)
         credential_filter.apply(text, path.suffix)
         if credential_filter.has_found_any:
@@ -84,7 +84,8 @@ def list_files_with_credentials(environment: Mapping[str, str]) -> list[Path]:
     return paths
 
 
-def _read_files(environment: Mapping[str, str], admission: FileAdmission) -> Iterator[tuple[Path, str]]:
+def read_user_settings(environment: Mapping[str, str], admission: FileAdmission) -> Iterator[tuple[Path, str]]:
+    """Yield the path and the whole text of each of the user's files."""
     for path in dict.fromkeys(expand_path(name, environment) for name in SETTINGS_FILES):
         file = admission.admit(path)
         text = read_settings_file(file.real) if file else None

@@ -13,6 +13,7 @@ NAMESPACE_SETTINGS = {"kernel.unprivileged_userns_clone": 1, "user.max_user_name
 """Kernel settings that forbid user namespaces when they are 0, each with a value that allows them."""
 APPARMOR_PROFILE = "abi <abi/4.0>, profile bwrap {program} flags=(unconfined) {{ userns, }}"
 APPARMOR_FILE = "/etc/apparmor.d/bwrap"
+LOAD_NETWORK_MODULES = "it needs the kernel's nftables; type: sudo modprobe -a nft_chain_nat nft_nat"
 
 
 def advise_installation() -> str:

@@ -17,22 +17,29 @@ from typing import TYPE_CHECKING, TypedDict
 
 from claudebench.base.machine.files import read_small
 from claudebench.base.machine.membership import URL_FILE, find_membership
+from claudebench.base.machine.project import SandboxNetwork
 from claudebench.errors import SettingsError
-from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.programs.sandbox.bubblewrap import Confinement, SandboxNotStarted
 from claudebench.work.programs.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
 from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
+from claudebench.work.programs.sandbox.network.configured import find_configured_access
+from claudebench.work.programs.sandbox.network.gate import Gate, write_name_settings
+from claudebench.work.programs.sandbox.network.rules import NetworkRules, SavedEntries, parse_valid_entries
 from claudebench.work.programs.sandbox.policy import Mount, SandboxAccess
+from claudebench.work.programs.sandbox.registry_settings import read_user_settings
 from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
+from claudebench.work.programs.sandbox.server_route import current_route
 from claudebench.work.programs.sandbox.toolchains import ToolFolders, find_tool_access
 from claudebench.work.programs.sandbox.user_paths import create_admission, list_private_folders, read_user_mounts
 from claudebench.work.programs.sandbox.variables import drop_secrets
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 
     from claudebench.base.machine.project import Project
     from claudebench.work.programs.sandbox.admission import FileAdmission
     from claudebench.work.programs.sandbox.git_view import GitView
+    from claudebench.work.programs.sandbox.network.refusals import NetworkLog, RefusalNotice
 
 TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
 
@@ -57,6 +64,7 @@ class Sandbox:
     checkouts: tuple[Path, ...]
     repository: GitView
     project: Project
+    network: NetworkLog
 
     @property
     def folder(self) -> Path:
@@ -131,25 +139,41 @@ class Sandbox:
         return from_user + SandboxAccess(own_mounts, temporary)
 
     @asynccontextmanager
-    async def mounted(self, mounts: Sequence[Mount]) -> AsyncIterator[list[str]]:
-        """Yield the options of bubblewrap for the mounts of one run, and sanitise the worktree afterwards."""
+    async def open(self, access: SandboxAccess, notify: RefusalNotice | None = None) -> AsyncIterator[Confinement]:
+        """Yield the files and the network of one run, and sanitise the worktree afterwards. `notify` is the gate's."""
 
         def build() -> list[str]:
             tree = SandboxFileTree(self._list_hidden(), self.worktree.parent.resolve(), self.admission)
-            tree.add(mounts)
+            tree.add([*access.mounts, *self._mount_name_settings()])
             return tree.prepare()
 
         options = await asyncio.to_thread(build)
         sanitiser = WorktreeSanitiser(self.worktree, self.repository.git_dir)
         sanitiser.mark_pending()
         try:
-            yield options
+            yield Confinement(options, Gate(self._plan_network(access), self.network, self.worktree.name, notify))
         finally:
             sanitising = asyncio.create_task(asyncio.to_thread(sanitiser.sanitise))
             try:
                 await asyncio.shield(sanitising)
             finally:
                 await sanitising  # the worker commits the files even after a cancellation
+
+    def _plan_network(self, access: SandboxAccess) -> NetworkRules:
+        return NetworkRules(
+            saved=SavedEntries(self.checkouts[0]),
+            is_strict=self.project.sandbox_network is SandboxNetwork.LISTED,
+            configured=parse_valid_entries(access.hosts),
+            quiet=parse_valid_entries(access.quiet_hosts),
+            proxy=access.proxy,
+            server=current_route(),
+        )
+
+    def _mount_name_settings(self) -> Iterator[Mount]:
+        for target, text in write_name_settings().items():
+            copy = self.folder / target.name
+            copy.write_text(text)
+            yield Mount(copy, target)
 
     def _find_user_access(self, environment: Mapping[str, str], program: str) -> SandboxAccess:
         """Return the user's variables and tools, and the paths in the user's settings."""
@@ -162,7 +186,8 @@ class Sandbox:
         tools = find_tool_access(
             variables, ToolFolders(self.checkouts[0], self.folder / "settings", admission), program
         )
-        access = SandboxAccess((), variables) + tools
+        settings_texts = (text for _, text in read_user_settings(variables, admission))
+        access = SandboxAccess((), variables) + tools + find_configured_access(environment, settings_texts)
         return access + SandboxAccess([*mount_downloads(self.cache, access.variables, admission.closed), *user_mounts])
 
     def _list_hidden(self) -> list[Path]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.base.secrets.redaction import find_candidates
 from claudebench.base.secrets.secret_names import PUBLIC_KEY, names_secret
+from claudebench.work.programs.sandbox.network.proxy import PROXY_VARIABLES
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -44,6 +45,8 @@ def drop_secrets(environment: Mapping[str, str], kept: Collection[str]) -> dict[
     """Return an environment without secrets and without the user's desktop, except for the variables in `kept`."""
     variables = {}
     for name, value in environment.items():
+        if name in PROXY_VARIABLES:  # the gate uses the proxy, and a program's own servers must not go through it
+            continue
         if name in kept or _is_local_service(name, value):
             variables[name] = value
         elif name not in DESKTOP_VARIABLES:
@@ -59,7 +62,8 @@ def drop_secrets(environment: Mapping[str, str], kept: Collection[str]) -> dict[
 def list_withheld(environment: Mapping[str, str], kept: Collection[str]) -> list[str]:
     """Return the sorted names of the variables that lose a secret in the sandbox."""
     passed = drop_secrets(environment, kept)
-    return sorted(name for name in environment.keys() - DESKTOP_VARIABLES if passed.get(name) != environment[name])
+    names = environment.keys() - DESKTOP_VARIABLES - set(PROXY_VARIABLES)
+    return sorted(name for name in names if passed.get(name) != environment[name])
 
 
 def remove_logins(text: str) -> str:

@@ -33,9 +33,11 @@ async def run_confined(client: Client, takeover: TaskTakeover, sandbox: Sandbox,
     with program.sandbox_access(sandbox, Assignment(task, directory)) as program_access:
         access += program_access
         variables = {**access.variables, TOKEN_VARIABLE: token, "PWD": str(directory)}
-        async with sandbox.mounted(access.mounts) as mount_options:
-            with confine(program.command, mount_options, directory, variables) as command:
-                return await _run_in_terminal(command)
+        async with (
+            sandbox.open(access) as confinement,
+            confine(program.command, confinement, directory, variables) as command,
+        ):
+            return await _run_in_terminal(command)
 
 
 async def _run_in_terminal(command: ConfinedCommand) -> int:
