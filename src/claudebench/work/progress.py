@@ -83,7 +83,7 @@ class ProgressKind(Enum):
     # The worker as a whole.
     ACCOUNTS = auto()
     SANDBOX = auto()
-    REFUSED = auto()  # a sandbox has refused a host or port; `subject` names its worktree
+    REFUSED = auto()  # a sandbox has refused a host or port; `subject` is its task, or `check`
     FORGE = auto()
     FORGE_PROBLEM = auto()
     FORGE_RECOVERED = auto()

@@ -285,7 +285,7 @@ async def open_worker(
         repository.checker.begin_target_repair()
     attempts = RunningAttempts()
     async with AsyncExitStack() as opened:
-        opened.enter_context(plan.worktrees.network.reporting(partial(_report_refusal, view.emit)))
+        opened.enter_context(plan.worktrees.network.reporting(partial(_report_refusal, plan.worktrees, view.emit)))
         opened.push_async_callback(attempts.cancel)
         if not submitted:
             opened.enter_context(hold_project_folder(repository.state_dir, repository.project.directory))
@@ -407,9 +407,10 @@ async def _report_missing_sandbox(client: AsyncClient, plan: WorkerPlan, emit: E
     return bool(task_ids)
 
 
-def _report_refusal(emit: Emit, worktree_name: str, refusal: NetworkRefusal) -> None:
+def _report_refusal(worktrees: Worktrees, emit: Emit, worktree_name: str, refusal: NetworkRefusal) -> None:
     details = {"entry": refusal.entry, "canBeAllowed": refusal.can_be_allowed}
-    emit(ProgressEvent(ProgressKind.REFUSED, str(refusal), subject=worktree_name, json_fields=details))
+    subject = worktrees.find_task_id(worktree_name) or worktree_name
+    emit(ProgressEvent(ProgressKind.REFUSED, str(refusal), subject=subject, json_fields=details))
 
 
 async def _report_unattended(client: AsyncClient, emit: Emit) -> None:

@@ -657,11 +657,14 @@ class Worktrees:
             with suppress(OSError, ValueError, GitError):  # another worker has just removed it, or it is unreadable
                 record = read_record(file)
                 if record.created_at and record.base and not record.is_trimmed:
-                    match = re.fullmatch(rf"{re.escape(self._prefix)}(t-\d+)(-\d+)?", file.stem)
-                    task_id = match[1] if match else ""
                     idle_s = time.time() - file.stat().st_mtime
-                    worktrees.append(StoredWorktree(file.stem, task_id, record.created_at, idle_s))
+                    worktrees.append(StoredWorktree(file.stem, self.find_task_id(file.stem), record.created_at, idle_s))
         return worktrees
+
+    def find_task_id(self, name: str) -> str:
+        """Return the task of this workspace that has a worktree with this name, or ''."""
+        match = re.fullmatch(rf"{re.escape(self._prefix)}(t-\d+)(-\d+)?", name)
+        return match[1] if match else ""
 
     async def trim(self, stored: StoredWorktree) -> None:
         """Delete a worktree's dependencies, caches and build output, unless it is in use."""

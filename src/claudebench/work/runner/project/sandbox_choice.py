@@ -10,6 +10,7 @@ from claudebench.errors import SettingsError
 from claudebench.work.git.command import GitError
 from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
 from claudebench.work.programs.sandbox.default import keep_default, with_default
+from claudebench.work.programs.sandbox.network.allowing import require_valid_hosts
 from claudebench.work.programs.sandbox.user_paths import read_user_mounts
 from claudebench.work.worktrees.checkout import open_checkout
 
@@ -44,9 +45,9 @@ def choose_sandbox(
         if problem := find_sandbox_problem():
             leave_sandbox(main_checkout, dialogue, f"the sandbox cannot start: {problem}")
         else:
-            read_user_mounts(saved, main_checkout)
+            _require_valid_lists(saved, main_checkout)
     elif with_default(saved).sandbox:
-        read_user_mounts(saved, main_checkout)
+        _require_valid_lists(saved, main_checkout)
         keep_default(main_checkout)
     return load_sandbox_settings(main_checkout)
 
@@ -92,7 +93,7 @@ def require_sandbox(settings: SandboxSettings, main_checkout: Path) -> None:
     """Raise `SettingsError` with the remedy, unless a sandbox can start with these settings."""
     if problem := find_sandbox_problem():
         raise SettingsError(f"the sandbox cannot start: {problem}\n{HOW_TO_LEAVE}")
-    read_user_mounts(settings, main_checkout)
+    _require_valid_lists(settings, main_checkout)
 
 
 def describe_sandbox(settings: SandboxSettings) -> str:
@@ -103,6 +104,11 @@ def describe_sandbox(settings: SandboxSettings) -> str:
         return SANDBOX_OFF
     problem = find_sandbox_problem() if settings.sandbox is None else None
     return f"{SANDBOX_OFF} · {problem or 'switch it on with --sandbox'}"
+
+
+def _require_valid_lists(settings: SandboxSettings, main_checkout: Path) -> None:
+    read_user_mounts(settings, main_checkout)
+    require_valid_hosts(settings)
 
 
 def _is_linux() -> bool:

@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
     from claudebench.client.records.change import CheckResult
-    from claudebench.testing import Server
 
 pytestmark = pytest.mark.needs("bwrap")
 
@@ -127,7 +126,8 @@ class NetworkLab:
 async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[NetworkLab]:
     """Yield a repository in a private home, with running services."""
     monkeypatch.setenv("HOME", str(tmp_path))
-    for name in ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "NO_PROXY", "no_proxy", *PROXY_VARIABLES):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "lab/.config"))  # as for `run_command`
+    for name in ("XDG_DATA_HOME", "NO_PROXY", "no_proxy", *PROXY_VARIABLES):
         monkeypatch.delenv(name, raising=False)
     lab = NetworkLab(scratch_repository(tmp_path / "lab", {"probe.py": PROBE}))
 
@@ -307,13 +307,14 @@ async def test_check_tests_its_own_server(backlog: Backlog, lab: NetworkLab) -> 
     assert backlog.texts("refused") == []
 
 
-async def test_user_sees_a_refusal_once(backlog: Backlog, lab: NetworkLab, server: Server) -> None:
+async def test_user_sees_a_refusal_once(backlog: Backlog, lab: NetworkLab) -> None:
     """The worker prints a refusal once, and each task keeps it. Our server needs a token from there."""
     entry = f"localhost:{lab.service.port}"
     commit_files(backlog.shop, {"probe.py": PROBE})
-    request = f'import urllib.request as u; u.urlopen("{server.url}/task/list", b"{{}}")'
+    without_token = f"CLAUDEBENCH_TOKEN= {sys.executable} -m claudebench task list 2>&1"
+    script = f"{PYTHON} probe.py {entry}; {without_token} | grep token > $CLAUDEBENCH_TASK"
     for _ in range(2):
-        await backlog.add(f"{PYTHON} probe.py {entry}; {PYTHON} -c '{request}' 2>&1 | grep 401 > $CLAUDEBENCH_TASK")
+        await backlog.add(script, maxAttempts=1)
     assert await backlog.work("--sandbox") == 0
     (event,) = [event for event in backlog.events if event["event"] == "refused"]
     assert (event["subject"], event["entry"]) == ("t-1", entry)
