@@ -7,7 +7,9 @@ activated. The sandbox gets a copy of such a file, so that the rest of it still 
 from __future__ import annotations
 
 import glob
+import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,9 +29,9 @@ SETTINGS_FILES = (
 )  # fmt: skip
 VARIABLE_FILES = (
     "bin/activate", "bin/activate.*", "bin/pre*activate", "bin/post*activate", "conda-meta/state",
-    "etc/conda/*activate.d/*", "etc/conda/env_vars.d/*", "etc/homebrew/brew.env", ".env", ".env.*", ".envrc",
+    "etc/conda/*activate.d/*", "etc/conda/env_vars.d/*", "etc/homebrew/brew.env", ".env", ".env.local", ".envrc",
 )  # fmt: skip
-"""Both are glob patterns below the top folder of an installation."""
+"""Both are glob patterns below the top folder of an installation. Their first part is literal."""
 ASSIGNMENT = re.compile(
     r"""
     (?P<start> \b(?P<shell>\w+)= | "(?P<json>\w+)":\s* | \b(setenv|set\ -\w+)\ (?P<other_shell>\w+)\ )
@@ -44,19 +46,28 @@ def copy_without_secrets(
 ) -> Iterator[SettingsCopy]:
     """Yield a copy for each path at which the sandbox would see a file with a credential."""
     for prefix in _list_prefixes(installations, environment):
-        for pattern in (*SETTINGS_FILES, *VARIABLE_FILES):
-            for name in _find(prefix, pattern):
-                file = admission.admit(Path(name))
-                targets = _list_targets(file.real, installations) if file else []
-                original = read_settings_file(file.real) if file and targets else None
-                if not original:
-                    continue
-                if pattern in SETTINGS_FILES:
-                    text = _filter_settings(original, Path(name).suffix, environment)
-                else:
-                    text = ASSIGNMENT.sub(_empty_if_secret, remove_logins(original))
-                if text != original:
-                    yield from (SettingsCopy(target, text) for target in targets)
+        for pattern, path in _find_candidates(prefix):
+            file = admission.admit(path)
+            targets = _list_targets(file.real, installations) if file else []
+            original = read_settings_file(file.real) if file and targets else None
+            if not original:
+                continue
+            if pattern in SETTINGS_FILES:
+                text = _filter_settings(original, path.suffix, environment)
+            else:
+                text = ASSIGNMENT.sub(_empty_if_secret, remove_logins(original))
+            if text != original:
+                yield from (SettingsCopy(target, text) for target in targets)
+
+
+def _find_candidates(prefix: Path) -> Iterator[tuple[str, Path]]:
+    """Yield the files that match a pattern, each with that pattern. This runs at each start, so it lists only once."""
+    entries: set[str] = set()
+    with suppress(OSError):
+        entries = set(os.listdir(prefix))  # noqa: PTH208 - only the names are needed
+    for pattern in (*SETTINGS_FILES, *VARIABLE_FILES):
+        if pattern.partition("/")[0] in entries:
+            yield from ((pattern, Path(name)) for name in _find(prefix, pattern))
 
 
 def _list_prefixes(installations: Sequence[Mount], environment: Mapping[str, str]) -> set[Path]:
