@@ -84,6 +84,7 @@ class ProgressKind(Enum):
     ACCOUNTS = auto()
     SANDBOX = auto()
     REFUSED = auto()  # a sandbox has refused a host or port; `subject` is its task, or `check`
+    SANDBOX_LIMIT = auto()  # the program of the task `subject` has reached a limit of its sandbox
     FORGE = auto()
     FORGE_PROBLEM = auto()
     FORGE_RECOVERED = auto()
@@ -173,6 +174,7 @@ LABELS = {
     ProgressKind.ACCOUNTS: "accounts",
     ProgressKind.SANDBOX: "sandbox",
     ProgressKind.REFUSED: "refused",
+    ProgressKind.SANDBOX_LIMIT: "sandbox limit",
     ProgressKind.FORGE: "forge",
     ProgressKind.FORGE_PROBLEM: "forge problem",
     ProgressKind.FORGE_RECOVERED: "forge recovered",

@@ -87,7 +87,7 @@ class WorkerDisplay:
 
     def _print_message(self, event: ProgressEvent) -> None:
         """Print an event that belongs to no attempt."""
-        if event.kind is ProgressKind.REFUSED:  # it ends with a command, which must not be cut
+        if event.kind in {ProgressKind.REFUSED, ProgressKind.SANDBOX_LIMIT}:  # the remedy at its end must not be cut
             line = _format_event(event.subject or "", event.label, mask_text(event.text))
             self._print(line, event, {"subject": event.subject})
         elif event.subject:

@@ -363,11 +363,13 @@ class ProgramRunner:
         notices = RefusalNotices(self.client, run.job)
         with program.sandbox_access(sandbox, run.assignment) as program_access:
             access += program_access
-            async with sandbox.open(access, notices.tell_agent) as confinement:
+            async with sandbox.open(access, notices.tell_agent, notices.tell_agent_of_limit) as confinement:
                 try:
                     yield access.variables, confinement
                 finally:
-                    await notices.record(confinement.gate.refusals)
+                    for reached in confinement.watch.reached:
+                        self.emit(ProgressEvent(ProgressKind.SANDBOX_LIMIT, str(reached), subject=run.job.id))
+                    await notices.record([*confinement.gate.refusals, *confinement.watch.reached])
 
     async def _conclude(self, run: ProgramRun) -> Ending:
         """Complete the ending of a program that no longer runs, with its report."""

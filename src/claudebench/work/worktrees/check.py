@@ -97,8 +97,8 @@ async def run_shell(
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
     if code and confinement:
-        for refusal in confinement.gate.refusals:
-            add(f"[ClaudeBench: {refusal}]\n".encode())
+        for obstacle in (*confinement.gate.refusals, *confinement.watch.reached):
+            add(f"[ClaudeBench: {obstacle}]\n".encode())
     summary.add(plain.finish())
     output = keep_last_words(plain.tail[-CHECK_BYTES_MAX:].decode(errors="replace"), CHECK_BYTES_MAX).strip()
     has_tests = summary.has_found or shows_tests(output)

@@ -1,4 +1,4 @@
-"""Starts programs under bubblewrap. Only options that version 0.6 has are used."""
+"""Starts programs under bubblewrap. Version 0.6 is enough."""
 
 from __future__ import annotations
 
@@ -18,13 +18,15 @@ from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.git import absolute_search_paths
-from claudebench.work.programs.sandbox.entry import NETWORK_READY
+from claudebench.work.programs.sandbox.entry import NETWORK_READY, SENT_TO_WORKER
+from claudebench.work.programs.sandbox.limits import WatchedFolders, list_memory_mounts
 from claudebench.work.programs.sandbox.network.namespace import configure_network
 from claudebench.work.programs.sandbox.remedies import LOAD_NETWORK_MODULES, advise_installation, advise_on_namespaces
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping, Sequence
 
+    from claudebench.work.programs.sandbox.limits import LimitWatch
     from claudebench.work.programs.sandbox.network.gate import Gate
 
 ENTRY = Path(__file__).resolve().with_name("entry.py")
@@ -32,9 +34,10 @@ PYTHON = os.path.realpath(sys.executable)
 ENTRY_INSIDE = "/.claudebench-entry.py"  # under uvx, its own path is in `~/.cache`, where another task could swap it
 ISOLATION = (
     "--unshare-user", "--unshare-pid", "--unshare-ipc", "--unshare-net", "--cap-drop", "ALL", "--new-session",
-    "--as-pid-1", "--die-with-parent", "--dev", "/dev", "--proc", "/proc", "--chdir", "/",
+    "--as-pid-1", "--die-with-parent", "--proc", "/proc", "--chdir", "/",
 )  # fmt: skip
 ROOT_CAPABILITIES = ("--cap-add", "CAP_SETFCAP")  # without it, root cannot start a nested sandbox such as Codex's
+READ_ONLY_DEV = ("--remount-ro", "/dev")  # it is held in memory, and has no limit. Its devices stay writable
 PROBE_TIMEOUT_S = 30
 
 
@@ -60,10 +63,11 @@ class SandboxNotStarted(OSError):
 
 
 class Confinement(NamedTuple):
-    """The sandbox for one run of a program: bubblewrap's options for its files, and its connection to the network."""
+    """The sandbox for one run of a program: bubblewrap's options for its files, its network, and its limits."""
 
     mount_options: Sequence[str]
     gate: Gate
+    watch: LimitWatch
 
 
 class ConfinedCommand(NamedTuple):
@@ -97,15 +101,17 @@ async def confine(
     channel, entry_channel = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with TemporaryFile() as start_file, channel, entry_channel:
         assignments = [f"{name}={value}" for name, value in environment.items()]
-        fields = [str(entry_channel.fileno()), str(directory), *assignments]
+        limits = confinement.watch.limits
+        fields = [str(entry_channel.fileno()), str(limits.processes), str(directory), *assignments]
         start_file.write(os.fsencode("\0".join(fields)))
         start_file.flush()
         entry = (PYTHON, "-P", "-S", ENTRY_INSIDE, str(start_file.fileno()))
-        mounts = (*confinement.mount_options, "--ro-bind", str(ENTRY), ENTRY_INSIDE)
-        serving = asyncio.create_task(_serve_network(channel, confinement.gate))
+        mounts = (*confinement.mount_options, "--ro-bind", str(ENTRY), ENTRY_INSIDE, *READ_ONLY_DEV)
+        root = list_memory_mounts(bubblewrap, limits)
+        serving = asyncio.create_task(_serve(channel, confinement))
         try:
             yield ConfinedCommand(
-                arguments=(bubblewrap, *ISOLATION, *capabilities, *mounts, "--", *entry, *command),
+                arguments=(bubblewrap, *root, *ISOLATION, *capabilities, *mounts, "--", *entry, *command),
                 environment=python_environment(),
                 start_file=start_file.fileno(),
                 gate_channel=entry_channel.fileno(),
@@ -115,8 +121,8 @@ async def confine(
             await asyncio.wait([serving])
 
 
-async def _serve_network(channel: socket.socket, gate: Gate) -> None:
-    """Receive the sandbox's network from `entry.py`, let the program start, and run the gate until cancelled."""
+async def _serve(channel: socket.socket, confinement: Confinement) -> None:
+    """Receive the descriptors of `entry.py`, let the program start, and run the gate and the watch until cancelled."""
     loop = asyncio.get_running_loop()
     has_message = asyncio.Event()
     loop.add_reader(channel, has_message.set)
@@ -124,9 +130,9 @@ async def _serve_network(channel: socket.socket, gate: Gate) -> None:
         await has_message.wait()
     finally:
         loop.remove_reader(channel)
-    _, (namespace,), _, _ = socket.recv_fds(channel, 1, 1)
+    _, (namespace, *folders), _, _ = socket.recv_fds(channel, 1, len(SENT_TO_WORKER))
     try:
-        async with gate.serving(namespace):
+        async with confinement.watch.watching(WatchedFolders(*folders)), confinement.gate.serving(namespace):
             channel.send(NETWORK_READY)
             await loop.create_future()
     except OSError as error:
@@ -153,7 +159,7 @@ def find_sandbox_problem() -> SandboxProblem | None:
 def _probe(bubblewrap: str) -> SandboxProblem | None:
     """Start a sandbox with a shell that waits, and configure its network."""
     with TemporaryFile() as info, ExitStack() as cleanup:
-        options = ("--info-fd", str(info.fileno()), "--ro-bind", "/", "/", *ISOLATION)
+        options = ("--info-fd", str(info.fileno()), "--ro-bind", "/", "/", "--dev", "/dev", *ISOLATION)
         command = (bubblewrap, *options, "--", "/bin/sh", "-c", "echo && read line")
         probe = cleanup.enter_context(Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, pass_fds=[info.fileno()]))  # noqa: S603
         cleanup.callback(probe.kill)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import glob
 import os
 import re
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -28,8 +27,9 @@ SETTINGS_FILES = (
     "condarc.d/*", ".mambarc", "conf/settings.xml", "gradle.properties",
 )  # fmt: skip
 VARIABLE_FILES = (
-    "bin/activate", "bin/activate.*", "bin/pre*activate", "bin/post*activate", "conda-meta/state",
-    "etc/conda/*activate.d/*", "etc/conda/env_vars.d/*", "etc/homebrew/brew.env", ".env", ".env.local", ".envrc",
+    "bin/activate", "bin/activate.fish", "bin/activate.csh", "bin/preactivate", "bin/postactivate", "bin/predeactivate",
+    "bin/postdeactivate", "conda-meta/state", "etc/conda/*activate.d/*", "etc/conda/env_vars.d/*",
+    "etc/homebrew/brew.env", ".env", ".env.local", ".envrc",
 )  # fmt: skip
 """Both are glob patterns below the top folder of an installation. Their first part is literal."""
 ASSIGNMENT = re.compile(
@@ -61,12 +61,10 @@ def copy_without_secrets(
 
 
 def _find_candidates(prefix: Path) -> Iterator[tuple[str, Path]]:
-    """Yield the files that match a pattern, each with that pattern. This runs at each start, so it lists only once."""
-    entries: set[str] = set()
-    with suppress(OSError):
-        entries = set(os.listdir(prefix))  # noqa: PTH208 - only the names are needed
+    """Yield the files that match a pattern, each with that pattern."""
     for pattern in (*SETTINGS_FILES, *VARIABLE_FILES):
-        if pattern.partition("/")[0] in entries:
+        first_part, _, _ = pattern.partition("/")
+        if os.access(f"{prefix}/{first_part}", os.F_OK):  # much faster than a search, and this runs at each start
             yield from ((pattern, Path(name)) for name in _find(prefix, pattern))
 
 

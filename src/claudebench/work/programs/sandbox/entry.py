@@ -13,6 +13,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import resource
 import signal
 import socket
 import struct
@@ -24,6 +25,7 @@ NOT_FOUND = 127
 NOT_EXECUTABLE = 126
 ALL_OTHER_PROCESSES = -1
 NETWORK_READY = b"ready"
+SENT_TO_WORKER = ("/proc/self/ns/net", "/", "/dev/shm", "/proc")  # noqa: S108 - the network, and `WatchedFolders`
 KEYCTL = {"x86_64": 250, "aarch64": 219}
 KEYCTL_JOIN_SESSION_KEYRING = 1
 KEY_CALLS = {0xC000003E: (248, 250), 0x40000003: (286, 288), 0xC00000B7: (217, 219), 0x40000028: (309, 311)}
@@ -48,10 +50,13 @@ SECCOMP_MODE_FILTER = 2
 
 def main(start_file: int, command: list[str]) -> int:
     """Run the program, end what it leaves behind, and return its exit code as a shell would."""
-    gate_channel, directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
+    fields = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
+    gate_channel, processes_max, directory, *assignments = fields
     environment = dict(assignment.split(b"=", 1) for assignment in assignments)
     _close_keyrings()
     _wait_for_network(int(gate_channel))
+    # From Linux 5.14, only the processes in this user namespace count.
+    resource.setrlimit(resource.RLIMIT_NPROC, (int(processes_max), int(processes_max)))
     os.ftruncate(start_file, 0)
     _close_inherited_files()
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # process 1 receives only the signals that it handles
@@ -90,9 +95,9 @@ def _close_keyrings() -> None:
 
 
 def _wait_for_network(gate_channel: int) -> None:
-    """Send this network namespace to the worker, and wait until its gate serves it. Exit if that fails."""
+    """Send the worker what it serves and watches, and wait until its gate is ready. Exit if that fails."""
     with socket.socket(fileno=gate_channel) as channel:
-        socket.send_fds(channel, [b"+"], [os.open("/proc/self/ns/net", os.O_RDONLY)])
+        socket.send_fds(channel, [b"+"], [os.open(path, os.O_RDONLY) for path in SENT_TO_WORKER])
         reply = channel.recv(1_024)
     if reply != NETWORK_READY:
         sys.exit(os.fsdecode(reply))

@@ -22,6 +22,7 @@ from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.bubblewrap import Confinement, SandboxNotStarted
 from claudebench.work.programs.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
 from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
+from claudebench.work.programs.sandbox.limits import LimitWatch, choose_limits
 from claudebench.work.programs.sandbox.network.configured import find_configured_access
 from claudebench.work.programs.sandbox.network.gate import Gate, write_name_settings
 from claudebench.work.programs.sandbox.network.rules import NetworkRules, SavedEntries, parse_valid_entries
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from claudebench.base.machine.project import Project
     from claudebench.work.programs.sandbox.admission import FileAdmission
     from claudebench.work.programs.sandbox.git_view import GitView
+    from claudebench.work.programs.sandbox.limits import LimitNotice
     from claudebench.work.programs.sandbox.network.refusals import NetworkLog, RefusalNotice
 
 TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
@@ -139,7 +141,9 @@ class Sandbox:
         return from_user + SandboxAccess(own_mounts, temporary)
 
     @asynccontextmanager
-    async def open(self, access: SandboxAccess, notify: RefusalNotice | None = None) -> AsyncIterator[Confinement]:
+    async def open(
+        self, access: SandboxAccess, notify: RefusalNotice | None = None, on_limit: LimitNotice | None = None
+    ) -> AsyncIterator[Confinement]:
         """Yield the files and the network of one run, and sanitise the worktree afterwards. `notify` is the gate's."""
 
         def build() -> list[str]:
@@ -151,7 +155,8 @@ class Sandbox:
         sanitiser = WorktreeSanitiser(self.worktree, self.repository.git_dir)
         sanitiser.mark_pending()
         try:
-            yield Confinement(options, Gate(self._plan_network(access), self.network, self.worktree.name, notify))
+            gate = Gate(self._plan_network(access), self.network, self.worktree.name, notify)
+            yield Confinement(options, gate, LimitWatch(choose_limits(), on_limit))
         finally:
             sanitising = asyncio.create_task(asyncio.to_thread(sanitiser.sanitise))
             try:

@@ -1,4 +1,4 @@
-"""Tells a task's agent about a refusal, and keeps the refusal on the task for the user."""
+"""Tells a task's agent about a refusal or a reached limit, and keeps it on the task for the user."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.worker.job import Job
+    from claudebench.work.programs.sandbox.limits import ReachedLimit
     from claudebench.work.programs.sandbox.network.refusals import NetworkRefusal
 
 AUTHOR = "sandbox"
@@ -38,14 +39,21 @@ class RefusalNotices:
             sentences.append(OWN_SERVER)
         if refusal.can_be_allowed:
             sentences.append(ASK_THE_USER)
+        await self._send(" ".join(sentences))
+
+    async def tell_agent_of_limit(self, reached: ReachedLimit) -> None:
+        """Do the same for a limit."""
+        clause = str(reached)
+        await self._send(f"{clause[0].upper()}{clause[1:]}.")
+
+    async def _send(self, text: str) -> None:
         with suppress(ClaudeBenchError):
             report = await self._server.agent.get_report(self._job.id, within_ms=0)
             if report.instance_id:
-                text = " ".join(sentences)
                 await self._server.session.send_message(report.instance_id, text, instance_id=AUTHOR, relayed=True)
 
-    async def record(self, refusals: Sequence[NetworkRefusal]) -> None:
-        """After a run, add one comment with the refusals that the task's comments lack."""
+    async def record(self, refusals: Sequence[NetworkRefusal | ReachedLimit]) -> None:
+        """After a run, add one comment with the refusals and limits that the task's comments lack."""
         if not refusals:
             return
         with suppress(ClaudeBenchError):
