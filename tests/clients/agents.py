@@ -139,6 +139,7 @@ class User:
         self._modules = modules
         self.home = folder / "home"
         self.repository = folder / "shop"
+        self.projects_file = self.home / ".config/claudebench/projects.toml"
         self._server = server
         for each in (self.home, self.repository / ".git"):
             each.mkdir(parents=True)
@@ -168,6 +169,7 @@ class User:
 
         After the steps, the agent reports that it has completed its task. `variables` are for the agent.
         """
+        self.decline_sandbox()
         with ScriptedApi([*steps, *report(agent)]) as api:
             command = self._command(agent, api, f"{AGENTS[agent].once} {{text}}")
             no_check = ("--check", "") if subcommand == "work" else ()
@@ -196,8 +198,19 @@ class User:
                 process.kill()
             await process.wait()
 
+    def decline_sandbox(self) -> None:
+        """Save the answer of `--no-sandbox` before the first run, so that only a test with `--sandbox` has one."""
+        if not self.projects_file.exists():
+            self.save_project("sandbox = false")
+
+    def save_project(self, *lines: str) -> None:
+        """Replace the repository's settings in `projects.toml`."""
+        self.projects_file.parent.mkdir(parents=True, exist_ok=True)
+        self.projects_file.write_text("\n".join((f"[{json.dumps(str(self.repository.resolve()))}]", *lines, "")))
+
     def preset_environment(self, agent: str, api: ScriptedApi, **variables: str) -> dict[str, str]:
         """Return the environment in which claudebench finds an agent, and the agent finds the scripted model."""
+        self.decline_sandbox()
         config = self.home / ".codex/config.toml"
         config.write_text(re.sub(r'(?<=base_url = )".*"', f'"{api.url}/v1"', config.read_text()))
         variables = {
