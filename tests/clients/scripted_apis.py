@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.agents.setup.scripted_model import ScriptedModel, _Handler
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Iterable
 
 Json = dict[str, Any]
@@ -60,6 +61,10 @@ class ScriptedApi(ScriptedModel):
         self.model_names: list[str] = []  # of the requests with tools
         self.credentials: set[str] = set()  # the keys and tokens of all requests
         self._http.RequestHandlerClass = type("Handler", (_RefusingHandler,), {"model": self})
+
+    def serve_connection(self, connection: socket.socket) -> None:
+        """Answer the requests on a connection that a proxy has accepted."""
+        self._http.finish_request(connection, ("127.0.0.1", 0))
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
         """Return the next tool call or text. `results` has the tool results of the conversation by the call's id."""

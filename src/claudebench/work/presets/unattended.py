@@ -23,6 +23,7 @@ from claudebench.work.presets.sandbox.access import provide_access
 from claudebench.work.presets.sandbox.storage import create_conversation_folder
 from claudebench.work.programs.failure import FailureKind, RunFailure
 from claudebench.work.programs.program import CannotConfine, Program, Unguarded, last_line
+from claudebench.work.programs.sandbox.policy import SandboxAccess
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -31,13 +32,27 @@ if TYPE_CHECKING:
     from claudebench.work.presets.preset import Preset
     from claudebench.work.presets.sandbox.needs import SandboxNeeds
     from claudebench.work.programs.program import Assignment, Ending, Launch
-    from claudebench.work.programs.sandbox.policy import SandboxAccess
     from claudebench.work.programs.sandbox.sandbox import Sandbox
 
 PRESETS: dict[str, Preset] = {
     name: import_module(f"{agent.preset_package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
 }
 _LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
+
+
+class UserProgram(Program):
+    """The user's own program, such as a script. It can start any coding agent that is installed."""
+
+    @contextmanager
+    def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:  # noqa: ARG002
+        """Yield the hosts of the installed agents. Their logins and settings stay outside."""
+        access = SandboxAccess()
+        for agent in AGENTS.values():
+            if agent.find_program():
+                with suppress(OSError, ValueError):  # the program may not use this agent at all
+                    needs = _find_needs(agent.name, [agent.program])
+                    access += SandboxAccess(hosts=needs.hosts, quiet_hosts=needs.quiet_hosts)
+        yield access
 
 
 class AgentProgram(Program):
@@ -91,9 +106,7 @@ class AgentProgram(Program):
             raise CannotConfine(f"{self.name} cannot run in the sandbox: {problem}")
 
     def _find_needs(self) -> SandboxNeeds:
-        module = import_module(f"{KNOWN_AGENTS[self.agent].preset_package}.sandbox")
-        needs: SandboxNeeds = module.find_needs(Path.home(), [*self.command, *self._preset.model_arguments(self.model)])
-        return needs
+        return _find_needs(self.agent, [*self.command, *self._preset.model_arguments(self.model)])
 
     @contextmanager
     def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:
@@ -169,6 +182,12 @@ class AgentProgram(Program):
         return ""
 
 
+def _find_needs(agent: str, command: Sequence[str]) -> SandboxNeeds:
+    module = import_module(f"{KNOWN_AGENTS[agent].preset_package}.sandbox")
+    needs: SandboxNeeds = module.find_needs(Path.home(), command)
+    return needs
+
+
 def find_programs(names: Sequence[str]) -> list[Program]:
     """Return the presets for these names, each an `AGENT[:MODEL]`, or for all installed agents.
 
@@ -210,7 +229,7 @@ def wrap_command(command: Sequence[str]) -> Program:
         name = re.sub(r"(\.js|@.*)$", "", PurePath(word).name)  # as in `codex.js` or `codex@latest`
         if name in AGENT_ALIASES:
             return AgentProgram(AGENT_ALIASES[name].name, name, check_command(command), is_custom=True)
-    return Program(check_command(command))
+    return UserProgram(check_command(command))
 
 
 def require_guard(program: Program, directory: Path, url: str) -> bool:

@@ -14,6 +14,12 @@ from claudebench.agents.adapters.claude_code.settings_check import HOOK_PATH, MA
 from claudebench.agents.setup.json_settings import is_ours, section
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.setup.settings_files import user_folder
+from claudebench.work.presets.sandbox.hosts import (
+    GOOGLE_METADATA,
+    list_bedrock_hosts,
+    list_url_hosts,
+    list_vertex_hosts,
+)
 from claudebench.work.presets.sandbox.needs import (
     AWS_KEYS,
     GOOGLE_KEY_FILE,
@@ -25,10 +31,11 @@ from claudebench.work.presets.sandbox.needs import (
     select_our_server,
     select_variables,
 )
+from claudebench.work.programs.sandbox.network.proxy import find_proxy
 from claudebench.work.programs.sandbox.variables import drop_secrets
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from claudebench.agents.setup.json_settings import Json
     from claudebench.work.programs.sandbox.admission import FileAdmission
@@ -46,10 +53,20 @@ PROVIDER_KEYS = {
 ACCOUNT_STATE = ("oauthAccount", "primaryApiKey", "customApiKeyResponses", "userID", "theme")
 TRUSTED = "hasTrustDialogAccepted"
 LOGIN_FOLDER = "CLAUDE_SECURESTORAGE_CONFIG_DIR"
+API_HOST = "api.anthropic.com"
+LOGIN_HOSTS = ("platform.claude.com", API_HOST)
+QUIET_HOSTS = (
+    *LOGIN_HOSTS,
+    "mcp-proxy.anthropic.com",  # the connectors of a subscription
+    "downloads.claude.ai",  # updates and the catalogue of plugins
+    "http-intake.logs.us5.datadoghq.com",
+    "browser-intake-us5-datadoghq.com",
+    GOOGLE_METADATA,
+)
 
 
 def find_needs(home: Path, _command: Sequence[str]) -> SandboxNeeds:
-    """Return the files and variables of Claude Code."""
+    """Return the files, variables and hosts of Claude Code."""
     folder = user_folder(AGENT, home)
     files = filter(Path.is_file, (user_settings(home), Path(MANAGED_SETTINGS["linux"])))
     settings_by_file = {file: read_json(file) for file in files}
@@ -71,7 +88,26 @@ def find_needs(home: Path, _command: Sequence[str]) -> SandboxNeeds:
         login=LoginFile(login, part="claudeAiOauth", folder_variable=LOGIN_FOLDER),
         # CLAUDE_CONFIG_DIR also moves `.claude.json` from the home into the folder.
         variables={**select_variables(keys, environment), "CLAUDE_CONFIG_DIR": str(folder), "DISABLE_AUTOUPDATER": "1"},
+        hosts=[*_list_model_hosts(environment), *(LOGIN_HOSTS if login.is_file() else ())],
+        quiet_hosts=QUIET_HOSTS,
+        proxy=find_proxy(environment),
     )
+
+
+def _list_model_hosts(environment: Mapping[str, str]) -> list[str]:
+    """Return the hosts of the selected cloud and of the configured gateways, or else Anthropic's."""
+    hosts = list_url_hosts(select_variables([r"ANTHROPIC_\w*BASE_URL"], environment).values())
+    if any(is_switched_on(environment.get(f"CLAUDE_CODE_USE_{name}")) for name in ("BEDROCK", "MANTLE")):
+        hosts += list_bedrock_hosts(environment)
+    elif is_switched_on(environment.get("CLAUDE_CODE_USE_VERTEX")):
+        hosts += list_vertex_hosts(environment)
+    elif is_switched_on(environment.get("CLAUDE_CODE_USE_FOUNDRY")):
+        hosts.append("login.microsoftonline.com")
+        if resource := environment.get("ANTHROPIC_FOUNDRY_RESOURCE"):
+            hosts.append(f"{resource}.services.ai.azure.com")
+    elif not environment.get("ANTHROPIC_BASE_URL"):
+        hosts.append(API_HOST)
+    return hosts
 
 
 def _find_local_settings(checkout: Path, admission: FileAdmission, keys: Sequence[str]) -> dict[Path, str]:

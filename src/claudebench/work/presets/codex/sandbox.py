@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,6 +13,7 @@ import tomlkit
 from claudebench.agents.adapters.codex.settings import AGENT, CONFIG
 from claudebench.agents.setup.json_settings import NAME, section
 from claudebench.agents.setup.settings_files import user_folder
+from claudebench.work.presets.sandbox.hosts import CHATGPT_LOGIN, list_bedrock_hosts, list_url_hosts
 from claudebench.work.presets.sandbox.needs import (
     AWS_KEYS,
     SERVER_VARIABLES,
@@ -20,12 +22,14 @@ from claudebench.work.presets.sandbox.needs import (
     find_paths,
     read_json,
     read_text,
+    read_variables,
     select_variables,
 )
+from claudebench.work.programs.sandbox.network.proxy import find_proxy
 from claudebench.work.programs.sandbox.variables import drop_secrets
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from claudebench.agents.setup.json_settings import Json
 
@@ -35,14 +39,21 @@ KEYRING = (
     'its login is in the keyring, which the sandbox cannot reach; set cli_auth_credentials_store = "file" '
     "in its config.toml, and run: codex login"
 )
+LOCAL_PORTS = {"ollama": 11434, "lmstudio": 1234}
+QUIET_HOSTS = ("chatgpt.com", "ab.chatgpt.com")  # its list of models, and its metrics
+PLUGIN_CATALOGUE_HOSTS = ("github.com", "api.github.com")
+_URL_OPTION = re.compile(r"""base_url *= *["']?([^\s"',}]+)""")
 
 
 def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
-    """Return the files and variables of Codex."""
+    """Return the files, variables and hosts of Codex."""
     folder = user_folder(AGENT, home)
     config = tomli.loads(read_text(folder / CONFIG))
     providers = _select_providers(config, command)
-    keys = select_variables([pattern for name in providers for pattern in _list_keys(name, providers[name])])
+    environment = {**os.environ, **read_variables(folder / ".env")}
+    key_names = [pattern for name in providers for pattern in _list_keys(name, providers[name])]
+    keys = select_variables(key_names, environment)
+    hosts = [host for name in providers for host in _list_hosts(name, providers[name], config, environment)]
     login = folder / "auth.json"
     uses_keyring = config.get("cli_auth_credentials_store") in ("keyring", "auto") and not login.exists()
     named_files = [config[name] for name in ("model_instructions_file", "model_catalog_json") if name in config]
@@ -59,6 +70,9 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
         conversations=folder / "sessions",
         login=LoginFile(login),
         variables={**keys, "CODEX_HOME": str(folder)},
+        hosts=[*hosts, *list_url_hosts(_URL_OPTION.findall(" ".join(command)))],
+        quiet_hosts=[*QUIET_HOSTS, *(PLUGIN_CATALOGUE_HOSTS if config.get("plugins") else ())],
+        proxy=find_proxy(environment),
         login_problem=KEYRING if uses_keyring and "openai" in providers and not keys else "",
     )
 
@@ -70,6 +84,8 @@ def _select_providers(config: Json, command: Sequence[str]) -> dict[str, Json]:
     providers = section(config, "model_providers")
     default = config.get("model_provider", "openai")
     names = {default, *(profile.get("model_provider", default) for profile in profiles), *(words & providers.keys())}
+    if "--oss" in command:
+        names |= words & LOCAL_PORTS.keys() or {config.get("oss_provider", "ollama")}
     return {name: providers.get(name, {}) for name in names}
 
 
@@ -84,6 +100,25 @@ def _list_keys(name: str, provider: Json) -> list[str]:
     return patterns
 
 
+def _list_hosts(name: str, provider: Json, config: Json, environment: Mapping[str, str]) -> list[str]:
+    """Return the hosts of a provider's model and of its login."""
+    urls = [provider.get("base_url")]
+    hosts: list[str] = []
+    if name == "openai" or provider.get("requires_openai_auth"):
+        hosts += CHATGPT_LOGIN
+        urls += [config.get("chatgpt_base_url"), environment.get("CODEX_REFRESH_TOKEN_URL_OVERRIDE")]
+        urls += [config.get("openai_base_url"), environment.get("OPENAI_BASE_URL")]
+        if not provider.get("base_url"):
+            hosts.append("api.openai.com")
+    elif name in LOCAL_PORTS:
+        port = environment.get("CODEX_OSS_PORT") or LOCAL_PORTS[name]
+        urls.append(environment.get("CODEX_OSS_BASE_URL") or f"http://localhost:{port}")
+    elif "bedrock" in name:
+        region = section(provider, "aws").get("region")
+        hosts += list_bedrock_hosts(environment, [region] if region else [])
+    return hosts + list_url_hosts(urls)
+
+
 def _adapt_config(config: Json, providers: dict[str, Json]) -> str:
     """Return the text of `config.toml` without other MCP servers, unused providers and secret variables."""
     server = section(section(config, "mcp_servers"), NAME)
@@ -94,5 +129,8 @@ def _adapt_config(config: Json, providers: dict[str, Json]) -> str:
         "shell_environment_policy": shell | {"set": drop_secrets(section(shell, "set"), kept=())},
         "cli_auth_credentials_store": "file",
     }
+    if not config.get("plugins"):
+        # Each run would fetch the catalogue from GitHub. To hide that refusal would also hide those of its commands.
+        adapted["features"] = section(config, "features") | {"plugins": False}
     adapted.pop("otel", None)  # its headers can have the key of a monitoring service
     return tomlkit.dumps(adapted)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from claudebench.agents.adapters.opencode.settings import AGENT
 from claudebench.agents.setup.settings_files import user_folder
 from claudebench.work.presets.opencode.credentials import DATABASE, copy_credentials
+from claudebench.work.presets.opencode.hosts import list_hosts
 from claudebench.work.presets.sandbox.needs import (
     AWS_KEYS,
     GOOGLE_KEY_FILE,
@@ -42,7 +43,7 @@ _PROVIDER = re.compile(r'(?:model": "|--model[= ]|-m )([\w-]+)/')
 
 
 def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
-    """Return the files and variables of OpenCode."""
+    """Return the files, variables and hosts of OpenCode."""
     folder = user_folder(AGENT, home)
     data = Path(os.environ.get("XDG_DATA_HOME") or home / ".local/share", "opencode")
     state = Path(os.environ.get("XDG_STATE_HOME") or home / ".local/state", "opencode")
@@ -54,6 +55,8 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
     is_version_2 = "--standalone" in command
     database = data / (os.environ.get("OPENCODE_DB") or DATABASE)
     conversations = data / "conversations"
+    selection = f"{text} {' '.join(command)}"
+    providers = _PROVIDER.findall(selection) or _list_usable_providers(data, state)
     return SandboxNeeds(
         folders=[folder, data, state, cache],
         sealed=[home / ".opencode"],
@@ -74,11 +77,12 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
         prepare_conversations=partial(copy_credentials, database) if is_version_2 else None,
         login=None if is_version_2 else LoginFile(data / "auth.json"),
         variables={
-            **select_variables(_list_keys(f"{text} {' '.join(command)}")),
+            **select_variables(_list_keys(selection)),
             **select_variables([r"XDG_(CONFIG|DATA|STATE)_HOME"]),
             "OPENCODE_DB": str(conversations / (DATABASE if is_version_2 else "version-1.db")),
             "OPENCODE_DISABLE_AUTOUPDATE": "1",
         },
+        hosts=list_hosts(providers, list(configs.values()), cache / "models.json"),
     )
 
 
@@ -94,8 +98,20 @@ def _read_config(file: Path) -> Json:
     return {name: value for name, value in read_json(file).items() if name != "mcp"}
 
 
+def _list_usable_providers(data: Path, state: Path) -> list[str]:
+    """Return the providers among which OpenCode chooses if no model is set: its own, and those that the user has."""
+    with_key = [name for name in USUAL_PROVIDERS if select_variables([_name_key(name)])]
+    recent = re.findall(r'"providerID": *"([\w-]+)"', read_text(state / "model.json"))
+    return ["opencode", *with_key, *recent, *read_json(data / "auth.json")]
+
+
+def _name_key(provider: str) -> str:
+    """Return a pattern for the variables with a provider's key."""
+    return PROVIDER_KEYS.get(provider, f"{provider.upper().replace('-', '_')}_API_KEY")
+
+
 def _list_keys(text: str) -> list[str]:
     """Return patterns for the variables that settings name, and for the keys of the providers that they select."""
     providers = _PROVIDER.findall(text) or USUAL_PROVIDERS
-    keys = [PROVIDER_KEYS.get(name, f"{name.upper().replace('-', '_')}_API_KEY") for name in providers]
+    keys = [_name_key(name) for name in providers]
     return keys + re.findall(r"\{env:(\w+)}", text)

@@ -1,4 +1,4 @@
-"""Turns what an agent needs into the mounts and variables of one run."""
+"""Turns what an agent needs into the mounts, variables and hosts of one run."""
 
 from __future__ import annotations
 
@@ -57,7 +57,8 @@ def provide_access(
         key_file = Path(needs.variables.get(GOOGLE_KEY_FILE, ""))
         if key_file.is_absolute():
             mounts.append(Mount(key_file, key_file))
-        access = SandboxAccess(mounts, {**needs.variables, SANDBOX_VARIABLE: "1"})
+        variables = {**needs.variables, SANDBOX_VARIABLE: "1"}
+        access = SandboxAccess(mounts, variables, needs.hosts, needs.quiet_hosts, needs.proxy)
         if needs.login and needs.login.path.is_file():
             access += cleanup.enter_context(_share_login(needs.login, folders))
         yield access

@@ -18,10 +18,12 @@ if TYPE_CHECKING:
 
     from claudebench.agents.setup.json_settings import Json
     from claudebench.work.programs.sandbox.admission import FileAdmission
+    from claudebench.work.programs.sandbox.network.proxy import HttpProxy
 
 SERVER_VARIABLES = (TOKEN_VARIABLE, SANDBOX_VARIABLE)  # our MCP server needs them, and agents pass on few by themselves
 AWS_KEYS = r"AWS_\w+"
 GOOGLE_KEY_FILE = "GOOGLE_APPLICATION_CREDENTIALS"
+_ASSIGNMENT = re.compile(r"""(?m)^(?:export )?(\w+) *= *["']?([^"'#\n]*[^"'#\s])""")
 
 
 class LoginFile(NamedTuple):
@@ -40,7 +42,7 @@ class LoginFile(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SandboxNeeds:
-    """The files and variables of one agent. Each path is the same inside and outside the sandbox.
+    """The files, variables and hosts of one agent. Each path is the same inside and outside the sandbox.
 
     Args:
         folders: the agent's folders. Each run begins with empty ones, so it cannot leave settings for the next run.
@@ -55,6 +57,9 @@ class SandboxNeeds:
         prepare_conversations: receives the real location of that folder before each run.
         login: the login that is shared with the user. Without a `folder_variable`, it lies in one of `folders`.
         variables: the agent's own keys, and other variables that it needs.
+        hosts: the addresses of its model and its login, as in `sandbox_hosts`. A repository's settings add none.
+        quiet_hosts: the hosts that it calls unasked and does not need. Their refusal is not reported.
+        proxy: the proxy that it would use outside. Its own settings can name one.
         login_problem: why the agent could not log in, and what to do, or ''.
     """
 
@@ -70,6 +75,9 @@ class SandboxNeeds:
     prepare_conversations: Callable[[Path], None] | None = None
     login: LoginFile | None = None
     variables: Mapping[str, str]
+    hosts: Sequence[str]
+    quiet_hosts: Sequence[str] = ()
+    proxy: HttpProxy | None = None
     login_problem: str = ""
 
 
@@ -84,6 +92,11 @@ def read_json(path: Path) -> Json:
         return read_object(read_text(path), comments=True, commas=True)
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
+
+
+def read_variables(path: Path) -> dict[str, str]:
+    """Return the variables in one of the user's `.env` files, or {} if there is none."""
+    return dict(_ASSIGNMENT.findall(read_text(path)))
 
 
 def find_paths(folder: Path, patterns: str) -> list[Path]:
