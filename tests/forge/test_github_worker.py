@@ -96,6 +96,18 @@ async def test_no_program_of_a_worker_sees_the_token(backlog: Backlog, github: G
         assert seen.count(token_of(WRITER)) == 0
 
 
+@pytest.mark.needs("bwrap")
+async def test_issues_bring_the_sandbox_and_its_strict_list(backlog: Backlog, github: GitHubStandIn) -> None:
+    """A user who has saved no answer gets both, and the first line says so."""
+    (backlog.home / "config/claudebench/projects.toml").unlink()
+    github.call("POST", "/issues", title="Do it", labels=[LABEL], by=REVIEWER)
+    await backlog.work("--issues", LABEL)
+
+    assert backlog.texts("sandbox")[0].endswith("only the listed hosts")
+    assert 'sandbox_network = "listed"' in (backlog.home / "config/claudebench/projects.toml").read_text()
+    assert backlog.landed == ["t-1"]
+
+
 async def test_a_failure_in_the_merge_queue_reaches_the_agent(backlog: Backlog, github: GitHubStandIn) -> None:
     """The head's own CI has passed, but the pull request is not shown as green."""
     await backlog.add("")

@@ -129,6 +129,12 @@ def remember_sandbox(main_checkout: Path, *, is_on: bool, by_default: bool = Fal
             table.pop("sandbox_by_default", None)
 
 
+def remember_sandbox_network(main_checkout: Path, network: SandboxNetwork) -> None:
+    """Save which hosts a repository's sandboxes reach. Raises `SettingsError`."""
+    with _editing_table(main_checkout) as table:
+        table["sandbox_network"] = network.value
+
+
 def remember_readable(main_checkout: Path, entries: Sequence[str]) -> None:
     """Add entries to a repository's `sandbox_read`. Raises `SettingsError`."""
     with _editing_file(main_checkout) as tables:

@@ -411,7 +411,7 @@ def _keep_confinable(programs: Sequence[Program], *, are_named: bool) -> list[Pr
         else:
             usable.append(program)
     if problems and (are_named or not usable):
-        raise CannotConfine("\n".join(problems))
+        raise CannotConfine(" · ".join(problems))
     for problem in problems:
         output.print_note(problem)
     return usable
@@ -445,6 +445,7 @@ def _choose_project(
             parallel_checks=options.parallel_checks,
             target=options.target,
             pull_target=forge.target if forge else None,
+            takes_issues=bool(options.issues),
         ),
         client=client,
         programs=programs,

@@ -105,6 +105,10 @@ class AgentProgram(Program):
         if problem:
             raise CannotConfine(f"{self.name} cannot run in the sandbox: {problem}")
 
+    def list_sandbox_hosts(self) -> Sequence[str]:
+        """Return the entries of the agent's model and login."""
+        return self._find_needs().hosts
+
     def _find_needs(self) -> SandboxNeeds:
         return _find_needs(self.agent, [*self.command, *self._preset.model_arguments(self.model)])
 

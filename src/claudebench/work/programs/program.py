@@ -144,6 +144,10 @@ class Program:
         variables = {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"} if b"@" in task else {}
         return Launch(fill_arguments(self.command, assignment.task), task, variables)
 
+    def list_sandbox_hosts(self) -> Sequence[str]:
+        """Return the entries that are open for its own runs in a sandbox, such as its model's address."""
+        return ()
+
     def require_confinable(self) -> None:
         """Raise `CannotConfine` if the program is known to fail in a sandbox."""
 

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from claudebench.client.generated.types import Task
     from claudebench.client.records.change import CheckResult
     from claudebench.client.worker.job import Job
+    from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.programs.program import Program
     from claudebench.work.programs.sandbox.network.refusals import NetworkRefusal
     from claudebench.work.runner.forge_plan import ForgePlan
@@ -427,13 +428,11 @@ async def _run_first_check(
     """Report that the merge queue is ready. If it is not, pause it or begin the target's repair."""
     repository = runner.repository
     assert plan.worktrees
-    read_step = partial(plan.worktrees.check_progress.describe, repository.screener.mask)
     try:
-        with view.progress(f"running {repository.project.check or 'git'}", read_step):
-            series = await runner.queues.verify(plan.choice.trial if plan.choice else None)
+        series = await _verify_queue(runner, plan, view)
     except TargetFails as error:
         if plan.choice:
-            await plan.choice.rule_out_sandbox(error, creates_repair_task=plan.repair_task == "")
+            await plan.choice.rule_out_sandbox(error, plan.worktrees, creates_repair_task=plan.repair_task == "")
         if plan.repair_task is None:
             runner.pause(error)
             if plan.choice:
@@ -459,6 +458,23 @@ async def _run_first_check(
         view.emit(ProgressEvent(ProgressKind.READY, text))
         if limit := repository.checker.limits.describe():
             view.emit(ProgressEvent(ProgressKind.PARALLEL_CHECKS, limit))
+
+
+async def _verify_queue(runner: MergeQueueRunner, plan: WorkerPlan, view: ProgressView) -> CheckedSeries:
+    """Run the first check, and repeat it whenever the user allows something that the sandbox has refused."""
+    repository = runner.repository
+    assert plan.worktrees
+    read_step = partial(plan.worktrees.check_progress.describe, repository.screener.mask)
+    trial = plan.choice.trial if plan.choice else None
+    while True:
+        try:
+            with view.progress(f"running {repository.project.check or 'git'}", read_step):
+                return await runner.queues.verify(trial)
+        except TargetFails:
+            if not plan.choice or not await plan.choice.network.offer_refused(plan.worktrees):
+                raise
+        trial = None
+        runner.queues.landing.checks.forget_failures()
 
 
 def _describe_start(check: CheckResult, branch: str, directory: str, agent_names: Sequence[str]) -> str:

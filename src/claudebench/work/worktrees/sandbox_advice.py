@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.base.machine.project import projects_file
 from claudebench.base.machine.spelling import stored_path
 from claudebench.work.model import list_names
+from claudebench.work.programs.sandbox.network.refusals import ALLOW_COMMAND
 from claudebench.work.programs.sandbox.registry_settings import list_files_with_credentials
 from claudebench.work.programs.sandbox.user_paths import REPLACED_FOLDERS, list_private_folders
 from claudebench.work.programs.sandbox.variables import list_withheld
@@ -44,16 +45,19 @@ DANGEROUS_PATH = re.compile(
 
 
 class SandboxClues(NamedTuple):
-    """What a failed command or its output names, and the sandbox withholds."""
+    """What a failed command or its output names, and the sandbox withholds. `refused` has the gate's entries."""
 
     hidden: list[Path]
     read_only: list[Path]
     variables: list[str]
     registry_files: list[Path]
+    refused: list[str]
 
 
-async def find_clues(files: WorktreeDirectory, project: Project, failure: CheckResult) -> SandboxClues:
-    """Return the clues in a failure that has just happened in this worktree."""
+async def find_clues(
+    files: WorktreeDirectory, project: Project, failure: CheckResult, refused: Sequence[str] = ()
+) -> SandboxClues:
+    """Return the clues in a failure. The worktree's sandbox shows which paths are hidden."""
     text = f"{failure.command}\n{failure.output}"
     write_errors = "\n".join(filter(WRITE_ERROR.search, text.splitlines()))
     words = set(re.findall(r"\w+", text))
@@ -62,6 +66,7 @@ async def find_clues(files: WorktreeDirectory, project: Project, failure: CheckR
         read_only=_find_paths(write_errors, files.checkout.main)[:PATHS_SHOWN],
         variables=[name for name in list_withheld(os.environ, project.sandbox_variables) if name in words],
         registry_files=_list_registry_files(project) if LOGIN_ERROR.search(text) else [],
+        refused=list(refused),
     )
 
 
@@ -74,6 +79,7 @@ def write_advice(clues: SandboxClues, project: Project, main_checkout: Path) -> 
         "Hidden in the sandbox": [_shorten(path) for path in clues.hidden if path not in dangerous],
         "Hidden, because it gives access to your keys or your machine": list(map(_shorten, dangerous)),
         "Read-only in the sandbox": list(map(_shorten, clues.read_only)),
+        "Refused hosts and ports": clues.refused,
         "Withheld variables": variables,
         "Registry credentials are withheld from": list(map(_shorten, _list_registry_files(project))),
     }
@@ -81,7 +87,9 @@ def write_advice(clues: SandboxClues, project: Project, main_checkout: Path) -> 
     table = f"[{json.dumps(stored_path(str(main_checkout)), ensure_ascii=False)}] in {_shorten(projects_file())}"
     if settings := _propose_settings(clues, project):
         lines += [f"If agents may have this too, set it under {table}:", *settings]
-    else:
+    if clues.refused:
+        lines.append(f"If all tasks may reach these, type: {ALLOW_COMMAND} {shlex.join(clues.refused)}")
+    elif not settings:
         lines.append(f"Add what it needs to sandbox_read, sandbox_write or sandbox_variables, under {table}.")
     lines.append(LAST_RESORT)
     return "\n".join(lines)

@@ -29,6 +29,7 @@ from claudebench.work.model import LANDED, RoundState, Snapshot, WorktreeLocatio
 from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
 from claudebench.work.programs.sandbox.caches import SandboxCaches
 from claudebench.work.programs.sandbox.network.refusals import NetworkLog
+from claudebench.work.programs.sandbox.sandbox import SCRATCH
 from claudebench.work.programs.sandbox.user_paths import list_lasting_paths
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
@@ -634,11 +635,18 @@ class Worktrees:
         async with self.lock_check_worktree(slot) as files:
             return await check_commit(files, commit, on_output, progress, abort_on, start_line=start_line)
 
-    async def run_trial(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
-        """Do the same as `run_check`, but also run a setup that comes without a check."""
-        if self.project.check or not self.project.setup:
-            return await self.run_check(commit, on_output)
-        async with self.lock_check_worktree() as files:
+    async def run_trial(
+        self, commit: str, on_output: Callable[[bytes], None] = lambda _: None, *, from_scratch: bool = False
+    ) -> CheckResult:
+        """Do the same as `run_check`, but also run a setup that comes without a check.
+
+        With `from_scratch`, a sandbox begins with an empty home and an empty cache, so it downloads everything.
+        """
+        if not self.project.check and not self.project.setup:
+            return CheckResult("unchecked")
+        async with self.scratch(commit) if from_scratch else self.lock_check_worktree() as files:
+            if self.project.check:
+                return await check_commit(files, commit, on_output, self.check_progress)
             return await try_setup(files, commit, self.check_progress.begin("setup", on_output))
 
     @asynccontextmanager
@@ -675,9 +683,9 @@ class Worktrees:
     @asynccontextmanager
     async def scratch(self, commit: str) -> AsyncIterator[WorktreeDirectory]:
         """Yield a worktree at a commit, without running the setup. It is deleted afterwards, whatever it contains."""
-        async with self._lock("scratch", branch="", created_at="") as files:
+        async with self._lock(SCRATCH, branch="", created_at="") as files:
             if not files:
-                raise GitError(f"{self._worktrees_dir / 'scratch'} is needed for the agent; move it away")
+                raise GitError(f"{self._worktrees_dir / SCRATCH} is needed for a trial; move it away")
             try:
                 await files.delete()  # a killed worker may have left it
                 await files.move_to(commit, base=commit)
@@ -713,9 +721,9 @@ class Worktrees:
 
     async def delete_abandoned_scratch(self) -> None:
         """Delete the scratch worktree of a killed worker, with its copies of the included files."""
-        if not (self._records_dir / "scratch.json").exists():
+        if not (self._records_dir / f"{SCRATCH}.json").exists():
             return
-        async with self._lock("scratch", branch="", created_at="", wait=False) as files:
+        async with self._lock(SCRATCH, branch="", created_at="", wait=False) as files:
             if files:
                 await files.delete()
                 files.save(base="")

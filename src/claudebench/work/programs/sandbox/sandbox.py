@@ -10,14 +10,14 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
 from claudebench.base.machine.files import read_small
 from claudebench.base.machine.membership import URL_FILE, find_membership
-from claudebench.base.machine.project import SandboxNetwork
+from claudebench.base.machine.project import SandboxNetwork, load_sandbox_settings
 from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.bubblewrap import Confinement, SandboxNotStarted
 from claudebench.work.programs.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
@@ -44,6 +44,8 @@ if TYPE_CHECKING:
     from claudebench.work.programs.sandbox.network.refusals import NetworkLog, RefusalNotice
 
 TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
+SCRATCH = "scratch"
+"""The worktree that is deleted after each use. Its cache goes with it, so it always begins empty."""
 
 
 def sandbox_folder(worktree: Path) -> Path:
@@ -81,6 +83,8 @@ class Sandbox:
     @property
     def cache(self) -> Path:
         """The download cache. Code runs from it, so no agent can write the check's. Its content is hostile."""
+        if self.worktree.name == SCRATCH:
+            return self.folder / "cache"
         is_for_check = re.fullmatch(r"check(-\d+)?", self.worktree.name)
         return SandboxCaches(self.worktree.parent).folder / ("check" if is_for_check else "tasks")
 
@@ -167,12 +171,18 @@ class Sandbox:
     def _plan_network(self, access: SandboxAccess) -> NetworkRules:
         return NetworkRules(
             saved=SavedEntries(self.checkouts[0]),
-            is_strict=self.project.sandbox_network is SandboxNetwork.LISTED,
+            is_strict=self._read_network() is SandboxNetwork.LISTED,
             configured=parse_valid_entries(access.hosts),
             quiet=parse_valid_entries(access.quiet_hosts),
             proxy=access.proxy,
             server=current_route(),
         )
+
+    def _read_network(self) -> SandboxNetwork | None:
+        """Return the user's choice. Another worker can make the strict list, and import issues, while this one runs."""
+        with suppress(SettingsError):  # the user is editing the file
+            return self.project.sandbox_network or load_sandbox_settings(self.checkouts[0]).sandbox_network
+        return SandboxNetwork.LISTED
 
     def _mount_name_settings(self) -> Iterator[Mount]:
         for target, text in write_name_settings().items():

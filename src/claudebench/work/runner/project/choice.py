@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import asdict, replace
 
 from claudebench.agents.repository.check_commands.detection import find_project_directory
-from claudebench.base.machine.project import Project, load, load_sandbox_settings, remember
+from claudebench.base.machine.project import Project, SandboxNetwork, load, load_sandbox_settings, remember
 from claudebench.base.machine.repository import PROJECT_FILE
 from claudebench.client.records.pull_request import PULL_SERIES_PREFIX
 from claudebench.errors import SettingsError
@@ -30,6 +30,7 @@ from claudebench.work.runner.project.agent_help import AgentHelp
 from claudebench.work.runner.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
 from claudebench.work.runner.project.folder_lock import hold_project_folder
 from claudebench.work.runner.project.included_choice import confirm_included_files
+from claudebench.work.runner.project.network_choice import NetworkChoice
 from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis
 from claudebench.work.runner.project.search import CommandSearch, confirm_commands
 from claudebench.work.runner.project.target_change import change_target, describe_target_change
@@ -71,6 +72,7 @@ class ProjectOptions(NamedTuple):
     parallel_checks: int | None = None  # 0 asks for a new trial
     target: str | None = None
     pull_target: RemoteTarget | None = None
+    takes_issues: bool = False
 
 
 @dataclass(slots=True)
@@ -82,6 +84,7 @@ class ProjectChoice:
     project: Project
     saved: Project | None
     diagnosis: SandboxDiagnosis
+    network: NetworkChoice
     trial: CheckedCommit | None = None
 
     @property
@@ -107,11 +110,11 @@ class ProjectChoice:
                 self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
         self.saved = verified
 
-    async def rule_out_sandbox(self, failure: TargetFails, *, creates_repair_task: bool) -> None:
+    async def rule_out_sandbox(self, failure: TargetFails, worktrees: Worktrees, *, creates_repair_task: bool) -> None:
         """Raise `SettingsError` if the sandbox has caused a failure. Before a repair task, a suspicion is enough."""
         was_examined = self.trial and self.trial.result.has_failed
         if not was_examined:
-            await self.diagnosis.examine(self.project, failure.commit, failure.check, is_trial=False)
+            await self.diagnosis.examine(worktrees, failure.commit, failure.check, is_trial=False)
         if creates_repair_task and self.diagnosis.suspects_sandbox:
             raise SettingsError(
                 "no repair was started, because the sandbox may be the cause. "
@@ -146,6 +149,7 @@ class ProjectChooser:
         self._options = options
         self._client = client
         self._dialogue = dialogue
+        self._programs = programs
         self._agent = AgentHelp(client, programs, view)
         self._saved = load(checkout.main)
         self._directory = _find_directory(checkout, self._saved)
@@ -161,6 +165,7 @@ class ProjectChooser:
         self._repository = open_repository(Worktrees(checkout, self._project))
         self._landing = LandingSeries(self._repository, client, view.emit)  # only for reading
         self._diagnosis = SandboxDiagnosis(self._repository, dialogue)
+        self._network = NetworkChoice(self._repository, dialogue, takes_issues=options.takes_issues)
 
     async def choose(self) -> ProjectChoice:
         """Return the settings for this run, and close the client.
@@ -180,6 +185,9 @@ class ProjectChooser:
         if self._options.target:
             await self._use_target_option()
         self._project = await confirm_included_files(self._repository, self._project, self._dialogue)
+        if self._project.sandbox:
+            agent_hosts = [entry for program in self._programs for entry in program.list_sandbox_hosts()]
+            self._network.offer_variable_ports(self._project, agent_hosts)
         team = await self._read_team_commands()
         commands = self._from_options(team) or self._from_team(team) or self._from_saved()
         directory = commands.directory if commands else self._directory
@@ -195,6 +203,8 @@ class ProjectChooser:
 
     def _needs_trial(self, choice: ProjectChoice) -> bool:
         project = choice.project
+        if self._network.lists_hosts:
+            return True
         if not project.setup and not project.check:
             return False
         # The merge queue would save a setup that comes without a check, and never run it.
@@ -286,6 +296,9 @@ class ProjectChooser:
 
     def _conclude(self, search: CommandSearch, trial: CommandTrial) -> ProjectChoice:
         self._project = search.project
+        if self._network.lists_hosts:
+            self._network.save_strict_list(trial.reached)
+            self._project = replace(self._project, sandbox_network=SandboxNetwork.LISTED)
         checked = CheckedCommit(search.commit, trial.result) if trial.commands.check else None
         return self._create_choice(trial.commands, checked)
 
@@ -324,14 +337,22 @@ class ProjectChooser:
 
     def _create_search(self, target: str) -> CommandSearch:
         return CommandSearch(
-            self._checkout, self._project, target, dialogue=self._dialogue, agent=self._agent, diagnosis=self._diagnosis
+            self._checkout,
+            self._project,
+            target,
+            dialogue=self._dialogue,
+            agent=self._agent,
+            diagnosis=self._diagnosis,
+            network=self._network,
         )
 
     def _create_choice(self, commands: ProjectCommands, trial: CheckedCommit | None = None) -> ProjectChoice:
         project = replace(self._project, **asdict(commands))
         if self._options.parallel_checks == 0:
             CheckLimits(self._repository.state_dir, project).save(CheckLimit())
-        return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis, trial)
+        return ProjectChoice(
+            self._checkout, self._dialogue, project, self._saved, self._diagnosis, self._network, trial
+        )
 
 
 def _new_project(checkout: Checkout, options: ProjectOptions) -> Project:

@@ -5,7 +5,15 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from claudebench.base.machine.project import load, load_sandbox_settings, projects_file, remember_sandbox
+from msgspec.structs import replace
+
+from claudebench.base.machine.project import (
+    SandboxNetwork,
+    load,
+    load_sandbox_settings,
+    projects_file,
+    remember_sandbox,
+)
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import GitError
 from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
@@ -21,7 +29,7 @@ if TYPE_CHECKING:
     from claudebench.work.runner.project.dialogue import ProjectDialogue
 
 SANDBOX_OFF = "sandbox off: programs run with all your files and rights"
-HOW_TO_LEAVE = "To work without the sandbox, with all your files and rights, type: claudebench work --no-sandbox"
+HOW_TO_LEAVE = "to work without the sandbox, with all your files and rights, type: claudebench work --no-sandbox"
 LEAVE = "Continue without the sandbox? Agents, and what they have written, then run with all your files and rights."
 
 
@@ -49,7 +57,10 @@ def choose_sandbox(
     elif with_default(saved).sandbox:
         _require_valid_lists(saved, main_checkout)
         keep_default(main_checkout)
-    return load_sandbox_settings(main_checkout)
+    settings = load_sandbox_settings(main_checkout)
+    if takes_issues and settings.sandbox_network is None:  # `NetworkChoice` saves this before any agent starts
+        return replace(settings, sandbox_network=SandboxNetwork.LISTED)
+    return settings
 
 
 def may_offer_to_leave(main_checkout: Path, dialogue: ProjectDialogue) -> bool:
@@ -64,7 +75,7 @@ def leave_sandbox(main_checkout: Path, dialogue: ProjectDialogue, problem: str) 
         SettingsError: the user has asked for the sandbox, keeps it, or has no terminal.
     """
     if not may_offer_to_leave(main_checkout, dialogue):
-        raise SettingsError(f"{problem}\n{HOW_TO_LEAVE}")
+        raise SettingsError(f"{problem} · {HOW_TO_LEAVE}")
     dialogue.show(problem)
     offer_to_leave(main_checkout, dialogue)
 
@@ -92,14 +103,15 @@ async def is_work_sandboxed(directory: Path) -> bool:
 def require_sandbox(settings: SandboxSettings, main_checkout: Path) -> None:
     """Raise `SettingsError` with the remedy, unless a sandbox can start with these settings."""
     if problem := find_sandbox_problem():
-        raise SettingsError(f"the sandbox cannot start: {problem}\n{HOW_TO_LEAVE}")
+        raise SettingsError(f"the sandbox cannot start: {problem} · {HOW_TO_LEAVE}")
     _require_valid_lists(settings, main_checkout)
 
 
 def describe_sandbox(settings: SandboxSettings) -> str:
     """Return the line that states whether a run is sandboxed, and otherwise how to get the sandbox."""
     if settings.sandbox:
-        return "sandbox on: programs can write only their worktree · own ports · every public host"
+        hosts = "only the listed hosts" if settings.sandbox_network is SandboxNetwork.LISTED else "every public host"
+        return f"sandbox on: programs can write only their worktree · own ports · {hosts}"
     if not _is_linux():
         return SANDBOX_OFF
     problem = find_sandbox_problem() if settings.sandbox is None else None

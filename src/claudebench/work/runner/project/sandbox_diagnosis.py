@@ -50,20 +50,22 @@ class SandboxDiagnosis:
         """Return whether a project has a sandbox in which its commands have never passed."""
         return bool(project.sandbox) and not self._passes.get(ProjectCommands.of(project).digest)
 
-    async def examine(self, project: Project, target: str, failure: CheckResult, *, is_trial: bool) -> bool:
+    async def examine(self, worktrees: Worktrees, target: str, failure: CheckResult, *, is_trial: bool) -> bool:
         """Report whether the sandbox has caused a failure on `target`. Return whether the user has switched it off.
 
-        That is offered only after a trial, whose output is on the screen already.
+        `worktrees` has run the commands. Switching off is offered only after a trial, whose output is already shown.
 
         Raises:
             SettingsError: the commands pass outside the sandbox, and it stays on.
         """
+        project = worktrees.project
         self.suspects_sandbox = False
         self.has_clue = False
         if not project.sandbox:
             return False
-        async with Worktrees(self._checkout, project).lock_check_worktree() as files:
-            clues = await find_clues(files, project, failure)
+        refused = [refusal.entry for refusal in worktrees.network.refused.values() if refusal.can_be_allowed]
+        async with worktrees.scratch(target) as files:
+            clues = await find_clues(files, project, failure, refused)
         if not any(clues) and not self.is_unproven(project):
             return False
         step = "check" if failure.command == project.check else "setup"

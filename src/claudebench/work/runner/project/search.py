@@ -23,10 +23,13 @@ from claudebench.work.worktrees.check_summary import NO_TESTS
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from claudebench.base.machine.project import Project
     from claudebench.client.records.change import CheckResult
     from claudebench.work.runner.project.agent_help import AgentHelp
     from claudebench.work.runner.project.dialogue import ProjectDialogue
+    from claudebench.work.runner.project.network_choice import NetworkChoice
     from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis
     from claudebench.work.worktrees.checkout import Checkout
 
@@ -38,10 +41,11 @@ HOW_TO_SKIP = "To use your own commands instead, type: claudebench work --setup 
 
 
 class CommandTrial(NamedTuple):
-    """Commands, and the result of their run on the target."""
+    """Commands, and the result of their run on the target. `reached` has the unlisted hosts that they contacted."""
 
     commands: ProjectCommands
     result: CheckResult
+    reached: Sequence[str] = ()
 
     @property
     def verdict(self) -> str:
@@ -70,6 +74,7 @@ class CommandSearch:
         dialogue: ProjectDialogue,
         agent: AgentHelp,
         diagnosis: SandboxDiagnosis,
+        network: NetworkChoice,
     ) -> None:
         self._checkout = checkout
         self.project = project
@@ -77,6 +82,7 @@ class CommandSearch:
         self._dialogue = dialogue
         self._agent = agent
         self._diagnosis = diagnosis
+        self._network = network
         self._screener = ChangeScreener(checkout, commit)
         self._log_path = checkout.common_dir / "claudebench-trial.log"
 
@@ -105,30 +111,41 @@ class CommandSearch:
         return trial
 
     async def try_commands(self, commands: ProjectCommands) -> CommandTrial:
-        """Run the commands once, and show the result. Raises `SettingsError` if they fail only in the sandbox."""
+        """Run the commands, and show the result. They run again if the user changes the sandbox after a failure.
+
+        Raises:
+            SettingsError: they fail only in the sandbox.
+        """
         project = msgspec.structs.replace(self.project, setup=commands.setup, check=commands.check)
         worktrees = Worktrees(self._checkout, project)
         await self._screener.load_values()
         read_step = partial(worktrees.check_progress.describe, self._screener.mask)
+        description = f"trying the commands in a fresh checkout of {project.target}"
+        if self._network.lists_hosts:
+            description += ", with an empty cache and every public host"
         try:
-            with self._dialogue.progress(f"trying the commands in a fresh checkout of {project.target}", read_step):
+            with self._dialogue.progress(description, read_step):
                 result = await self._run_with_log(worktrees)
         except asyncio.CancelledError:  # by Ctrl-C
             self._dialogue.show(HOW_TO_SKIP)
             raise
         result = msgspec.structs.replace(result, output=self._screener.mask(result.output))  # an agent may get it
-        trial = CommandTrial(commands, result)
+        trial = CommandTrial(commands, result, worktrees.network.reached)
         if result.has_failed:
             self._dialogue.show_output(quote_output(f"{trial.verdict}.", result.output))
             self._dialogue.show(f"The whole output is in {self._log_path}")
-            if await self._diagnosis.examine(project, self.commit, result, is_trial=True):
+            if await self._network.offer_refused(worktrees):
+                return await self.try_commands(commands)
+            if await self._diagnosis.examine(worktrees, self.commit, result, is_trial=True):
                 self.project = msgspec.structs.replace(self.project, sandbox=False, sandbox_by_default=False)
                 return await self.try_commands(commands)
-        elif commands.check:
+            return trial
+        if commands.check:
             heading = f"{trial.verdict} ({result.seconds:.0f} s)."
             self._dialogue.show_output(quote_output(heading, result.output, PASS_LINES_SHOWN, failures_max=0))
             if not result.has_tests:
                 self._dialogue.show(NO_TESTS)
+        self._network.report_refused(worktrees.network)
         return trial
 
     async def _run_with_log(self, worktrees: Worktrees) -> CheckResult:
@@ -140,7 +157,7 @@ class CommandSearch:
                 if log.tell() < LOG_BYTES_MAX:
                     log.write(output)
 
-            return await worktrees.run_trial(self.commit, write)
+            return await worktrees.run_trial(self.commit, write, from_scratch=self._network.lists_hosts)
 
     async def _try_guess(self, setup: str | None) -> CommandTrial | None:
         directory = self.project.directory

@@ -55,6 +55,10 @@ class ScriptedUser:
     async def work(self, *answers: str, repair: str | None = None, **options: Any) -> None:
         """Choose the commands, and run all tasks."""
         choice = await self.start(*answers, may_repair=repair is not None, **options)
+        await self.run(choice, repair)
+
+    async def run(self, choice: ProjectChoice, repair: str | None = None) -> None:
+        """Run all tasks."""
         worktrees = Worktrees(choice.checkout, choice.project)
         plan = WorkerPlan(
             programs=[self.program], worktrees=worktrees, choice=choice, repair_task=repair, until_empty=True
