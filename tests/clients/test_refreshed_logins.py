@@ -59,6 +59,8 @@ async def test_the_user_gets_the_refreshed_login(agent: str, user: User, server:
 
     with serve_oauth(user.home.parent) as oauth, ScriptedApi([]) as api:
         variables = {**oauth.variables, "ANTHROPIC_API_KEY": "", "GEMINI_API_KEY": ""}
+        if agent == "codex":  # it calls the stand-in directly, and a proxy's address serves only as a proxy
+            del variables["HTTPS_PROXY"]
         async with user.start_preset(agent, api, *options, model=model, **variables) as worker:
             if agent in USES_SCRIPTED_MODEL:
                 await read_until(worker, "this run: ")

@@ -11,12 +11,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.core.members.test_ended_access import accepted, sign_in
+from tests.integration.repositories import commit_files, git
 from tests.scripts.private_store import private_store
 from tests.support.stream_server import stream_server
 
 from claudebench.base.machine.sandbox_listener import name_sandbox_listener
 from claudebench.errors import SettingsError
 from claudebench.testing import serve
+from claudebench.work.model import LANDED
 from claudebench.work.programs.sandbox import server_route, user_paths
 
 if TYPE_CHECKING:
@@ -24,12 +26,23 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
     from pathlib import Path
 
+    from tests.integration.work.backlog import Backlog
+
     from claudebench.testing import Server
     from claudebench.work.programs.sandbox.server_route import ServerRoute
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the sandbox")
 
 SHARED_TOKEN = "the-token-of-all-clients"
+CREATE_ELSEWHERE = """
+import http.client, sys
+port, token = sys.argv[1:]
+for credential in ({}, {"authorization": f"Bearer {token}"}):
+    connection = http.client.HTTPConnection("127.0.0.1", int(port))
+    headers = {"content-type": "application/json", **credential}
+    connection.request("POST", "/w/billing/task/create", '{"text": "escaped"}', headers)
+    print(connection.getresponse().status, end=" ")
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -90,6 +103,18 @@ async def test_only_a_task_token_is_accepted(tmp_path: Path) -> None:
             statuses = {send(route, request, headers)[0] for request in 2 * ["POST /task/list", "POST /session"]}
             assert statuses == {401}
             assert send(route, "GET /health", headers)[1] == b'{"status":"healthy"}'
+
+
+@pytest.mark.needs("bwrap")
+async def test_no_step_acts_in_another_workspace(backlog: Backlog, shared: Server) -> None:
+    """A task's program and its check get 401 at the server's usual address, even with the operator token."""
+    commit_files(backlog.shop, {"probe.py": CREATE_ELSEWHERE})
+    probe = f"{sys.executable} -S probe.py {shared.port} {shared.operator_token}"
+    await backlog.add(f"{probe} > statuses", maxAttempts=1)
+
+    await backlog.work("--sandbox", check=f'test "$({probe})" = "401 401 "')
+
+    assert git(backlog.shop, "show", f"{LANDED}:statuses").split() == ["401", "401"]
 
 
 async def test_a_browsers_credentials_are_useless(server: Server) -> None:
