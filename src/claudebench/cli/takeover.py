@@ -192,9 +192,12 @@ class TerminalTakeover:
         for name in (TOKEN_VARIABLE, TOKEN_FILE_VARIABLE):  # the agent must not get the user's rights
             environment.pop(name, None)
         self._run(lend_instructions(takeover.worktree.files))
-        if sandbox:
-            return self._run(run_confined(self._client, takeover, sandbox, program))
-        return _run_in_foreground(program.command, takeover.directory, environment)
+        if not sandbox:
+            return _run_in_foreground(program.command, takeover.directory, environment)
+        code = self._run(run_confined(self._client, takeover, sandbox, program))
+        for refusal in sandbox.network.refused.values():  # not earlier, because the agent has the screen
+            output.print_note(str(refusal))
+        return code
 
     def _submit_unchanged(self, takeover: hold.TaskTakeover) -> int:
         if not takeover.change.is_in_series:

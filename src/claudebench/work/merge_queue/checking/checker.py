@@ -27,6 +27,7 @@ from claudebench.work.merge_queue.checking.parallel_checks import (
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.programs.sandbox.policy import SANDBOX_RULES
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.worktrees.check import CheckAborted
 
@@ -155,7 +156,7 @@ class TreeChecker:
         """Return a digest of a commit's tree, the setup, the check, their folder and whether they are sandboxed."""
         project = self._worktrees.project
         tree = await self._replayer.tree_of(commit)
-        sandbox = ["sandbox"] if project.sandbox else []
+        sandbox = [SANDBOX_RULES] if project.sandbox else []
         inputs = (RULES_VERSION, tree, project.setup, project.check, project.directory, *sandbox)
         return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 

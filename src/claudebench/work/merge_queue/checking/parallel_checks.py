@@ -9,6 +9,7 @@ import msgspec
 
 from claudebench.errors import count_noun
 from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.programs.sandbox.policy import SANDBOX_RULES
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -58,7 +59,9 @@ class CheckLimits:
     def __init__(self, state_dir: Path, project: Project) -> None:
         self._limits = LocalNotes(state_dir / "check-limits", CheckLimit)
         self._passes = LocalNotes(state_dir / "latest-passes", str)
-        self._key = ascii((project.setup, project.check, project.directory, bool(project.sandbox)))
+        self._key = ascii(
+            (project.setup, project.check, project.directory, SANDBOX_RULES if project.sandbox else False)
+        )
         self._chosen = project.parallel_checks
 
     @property

@@ -138,8 +138,8 @@ async def _serve(channel: socket.socket, confinement: Confinement) -> None:
     except OSError as error:
         channel.send(os.fsencode(f"its network cannot be configured ({error.strerror or error})"))
     finally:
-        channel.shutdown(socket.SHUT_WR)  # whatever has happened, `entry.py` must not wait for ever
         os.close(namespace)
+        channel.close()  # whatever has happened, `entry.py` must not wait for ever
 
 
 def find_sandbox_problem() -> SandboxProblem | None:

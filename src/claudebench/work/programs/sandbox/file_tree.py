@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 SYSTEM_PATHS = (
     "/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/etc", "/opt", "/sys", "/nix/store", "/gnu/store",
-    "/etc/resolv.conf", "/var/lib/ca-certificates",
+    "/var/lib/ca-certificates",
 )  # fmt: skip
 """Never `/` or `/run`: a program can connect to a socket, such as Docker's, through a read-only mount."""
 SYSTEM_SETTINGS = ("/etc", "/usr/local/etc")

@@ -11,6 +11,9 @@ if TYPE_CHECKING:
 
     from claudebench.work.programs.sandbox.network.proxy import HttpProxy
 
+SANDBOX_RULES = "sandbox 2"
+"""A part of the keys of remembered results. Under the first rules, a check could reach the user's own servers."""
+
 
 class Mount(NamedTuple):
     """A file or folder of this machine, and the path at which it appears in the sandbox.

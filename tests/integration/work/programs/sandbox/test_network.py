@@ -269,6 +269,14 @@ async def test_proxy_with_password(lab: NetworkLab, monkeypatch: pytest.MonkeyPa
     assert "proxy-canary" not in (await lab.run("cat ~/.npmrc /proc/*/environ /proc/*/cmdline")).output
 
 
+async def test_proxy_gets_the_judged_address(lab: NetworkLab, monkeypatch: pytest.MonkeyPatch) -> None:
+    """For a port other than the web's, the proxy gets no name, which could lead it to a service of this machine."""
+    monkeypatch.setenv("HTTPS_PROXY", f"http://{LOGIN}@127.0.0.1:{lab.proxy.port}")
+    port = lab.service.port
+    assert await lab.probe(f"docs.example.com:{port}", f"unknown.example.com:{port}") == ["pong", "failed"]
+    assert lab.proxy.tunnels == [f"{PUBLIC}:{port}"]
+
+
 async def test_wrong_proxy_password_is_reported(lab: NetworkLab, monkeypatch: pytest.MonkeyPatch) -> None:
     """A proxy's refusal is reported with its status."""
     monkeypatch.setenv("HTTPS_PROXY", f"http://ada:old@127.0.0.1:{lab.proxy.port}")

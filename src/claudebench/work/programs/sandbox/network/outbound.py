@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from claudebench.work.programs.sandbox.network.rules import NetworkRules
 
 LOOPBACK_ADDRESSES = ("127.0.0.1", "::1")
+HTTPS_PORT = 443
 LOOKUPS_AT_ONCE = 8
 LOOKUP_KEPT_S = 30
 LOOKUP_BEHIND_PROXY_S = 2  # there, the machine's resolver often has no answer for public names
@@ -99,8 +100,25 @@ class OutboundConnector:
             if cause := rules.judge(destination, addresses):
                 raise DestinationRefused(destination, cause)
             if rules.proxy and _needs_proxy(rules.proxy, destination, addresses):
-                return await _connect_through(rules.proxy, destination, addresses)
+                return await self._connect_through(rules.proxy, destination, addresses)
             return await _connect_directly(addresses, destination.port)
+
+    async def _connect_through(
+        self, proxy: HttpProxy, destination: Destination, addresses: Sequence[IpAddress]
+    ) -> ByteStream:
+        target = destination
+        # The proxy looks a name up again, and its owner can then answer with the address of a private service.
+        if destination.port not in WEB_PORTS and not self._rules.is_named(destination):
+            if not addresses:
+                raise DestinationRefused(destination, RefusalCause.NOT_LISTED)
+            target = Destination(str(addresses[0]), destination.port)
+        try:
+            return await proxy.open_tunnel(target)
+        except ProxyFailed as failure:
+            if destination.port != HTTPS_PORT:  # many proxies open tunnels only for HTTPS
+                with suppress(OSError):
+                    return await asyncio.wait_for(_connect_directly(addresses, destination.port), NEXT_ADDRESS_AFTER_S)
+            raise DestinationRefused(destination, RefusalCause.PROXY, str(failure)) from None
 
     async def _look_up(self, host: str) -> list[IpAddress] | None:
         """Return a host's addresses, which are none if it does not exist. Return None if the resolver has failed."""
@@ -145,16 +163,6 @@ def _needs_proxy(proxy: HttpProxy, destination: Destination, addresses: Sequence
     if proxy.is_bypassed(destination) or any(map(_is_loopback, addresses)):
         return False
     return destination.port in WEB_PORTS or not any(map(is_private, addresses))
-
-
-async def _connect_through(proxy: HttpProxy, destination: Destination, addresses: Sequence[IpAddress]) -> ByteStream:
-    try:
-        return await proxy.open_tunnel(destination)
-    except ProxyFailed as failure:
-        if destination.port != 443:  # noqa: PLR2004 - many proxies open tunnels only for HTTPS
-            with suppress(OSError):
-                return await asyncio.wait_for(_connect_directly(addresses, destination.port), NEXT_ADDRESS_AFTER_S)
-        raise DestinationRefused(destination, RefusalCause.PROXY, str(failure)) from None
 
 
 async def _connect_directly(addresses: Sequence[IpAddress], port: int) -> ByteStream:

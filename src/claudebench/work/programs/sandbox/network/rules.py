@@ -91,6 +91,10 @@ class NetworkRules:
         """Return whether an entry opens a destination."""
         return any(entry.covers(destination) for entry in self.entries)
 
+    def is_named(self, destination: Destination) -> bool:
+        """Return whether an entry has this very host. Anybody can give a name below their domain a private address."""
+        return any(entry.covers(destination) for entry in self.entries if not entry.is_wildcard)
+
     def is_quiet(self, destination: Destination) -> bool:
         """Return whether nobody needs to know that a destination was refused."""
         return any(entry.covers(destination) for entry in self.quiet)
@@ -99,9 +103,7 @@ class NetworkRules:
         """Return why a destination with these addresses is refused, or None. It must be listed if that is required."""
         if self.is_closed(destination, is_on_machine=any(map(is_own_address, addresses))):
             return RefusalCause.CLOSED
-        # Anybody can give a name below their domain a private address, so a wildcard does not count.
-        is_named = any(entry.covers(destination) for entry in self.entries if not entry.is_wildcard)
-        if not is_named and any(map(is_private, addresses)):
+        if not self.is_named(destination) and any(map(is_private, addresses)):
             return RefusalCause.PRIVATE
         return None
 
