@@ -170,7 +170,7 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
 
 USER_COMMANDS = {
     "init", "uninstall", "stop", "open", "halt", "resume", "approval", "restart", "logs", "work", "undo", "join",
-    "data audit", "data backup", "data restore", "data loss", "config show", "event delivery",
+    "data audit", "data backup", "data restore", "data loss", "config show", "event delivery", "sandbox allow",
 }  # fmt: skip
 AGENT_COMMANDS = {
     "up", "status", "mcp", "demo", "doctor", "bench", "task", "event", "command", "guard", "worker", "schedule",
