@@ -474,7 +474,6 @@ async def _verify_queue(runner: MergeQueueRunner, plan: WorkerPlan, view: Progre
             if not plan.choice or not await plan.choice.network.offer_refused(plan.worktrees):
                 raise
         trial = None
-        runner.queues.landing.checks.forget_failures()
 
 
 def _describe_start(check: CheckResult, branch: str, directory: str, agent_names: Sequence[str]) -> str:

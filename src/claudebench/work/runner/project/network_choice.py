@@ -11,7 +11,7 @@ from claudebench.errors import SettingsError, join_names
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.programs.sandbox.network.allowing import allow_hosts
 from claudebench.work.programs.sandbox.network.refusals import ALLOW_COMMAND, RefusalCause
-from claudebench.work.programs.sandbox.network.variable_ports import find_variable_ports
+from claudebench.work.runner.project.variable_ports import find_variable_ports
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -23,7 +23,7 @@ from claudebench.work.programs.sandbox import server_route
 from claudebench.work.programs.sandbox.network import outbound, rules
 from claudebench.work.programs.sandbox.network.allowing import allow_hosts
 from claudebench.work.programs.sandbox.network.proxy import PROXY_VARIABLES
-from claudebench.work.programs.sandbox.network.variable_ports import find_variable_ports
+from claudebench.work.runner.project.variable_ports import find_variable_ports
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
