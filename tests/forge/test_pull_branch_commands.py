@@ -23,6 +23,7 @@ pytestmark = pytest.mark.forge
 def backlog(tmp_path: Path, shared: Server, asking: RawClient, hosted: HostedRepository) -> Backlog:
     backlog = Backlog(tmp_path, shared, asking)
     backlog.shop = hosted.clone(tmp_path / "clone")
+    backlog.decline_sandbox(backlog.shop)
     backlog.variables["GITEA_TOKEN"] = hosted.gitea.tokens[WRITER]
     return backlog
 
