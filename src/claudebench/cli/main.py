@@ -177,7 +177,7 @@ app.add_section(
     lazy("budget", "usage.budget", "Limit what agents spend per task and per day."),
     lazy("usage", "usage.report", "Show the tokens that agents have used, and what they cost."),
     lazy("guard", "guard", "Explain how the guard decides, and change its rules."),
-    lazy("sandbox", "commands.sandbox", "Let sandboxed programs reach a host or a port."),
+    lazy("sandbox", "sandbox", "Let sandboxed programs reach a host or a port."),
     show_help,
 )
 app.add_section(

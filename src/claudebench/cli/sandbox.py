@@ -23,7 +23,7 @@ app = create_group("sandbox", "claudebench sandbox allow localhost:5432")
 )
 @json_option
 def allow(entries: tuple[str, ...], json: bool) -> None:
-    """Let this repository's sandboxes reach a host, or a port of this machine.
+    """Let this repository's sandboxes reach a host or a port.
 
     This also applies to sandboxes that are running. The entries are saved as `sandbox_hosts` in projects.toml, where
     you can remove them.
@@ -32,7 +32,7 @@ def allow(entries: tuple[str, ...], json: bool) -> None:
 
     from claudebench.base.machine.project import follow_move, projects_file
     from claudebench.cli.caller import require_user
-    from claudebench.work.programs.sandbox.network.allowing import allow_hosts
+    from claudebench.work.programs.sandbox.allowed_hosts import allow_hosts
     from claudebench.work.worktrees.checkout import open_checkout
 
     require_user()

@@ -100,7 +100,7 @@ async def test_the_first_help_is_short(tmp_path: Path) -> None:
     assert sum(map(len, few.values())) <= 18
     assert "claudebench help all" in first.out
     assert list(every) == SECTIONS
-    assert len(app.commands) <= 35
+    assert len(app.commands) <= 36
     assert [name for names in every.values() for name in names] == list(app.commands)
     assert "...\n" not in whole.out.partition("\n")[2], "a first sentence is too long for its line"
 

@@ -50,7 +50,7 @@ from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
 from claudebench.work.programs.recovery import RunRecovery, conclude_failure
-from claudebench.work.programs.sandbox.network.notices import RefusalNotices
+from claudebench.work.programs.sandbox.notices import SandboxNotices
 from claudebench.work.programs.sandbox.policy import SandboxAccess
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind, ignore_progress
 
@@ -360,7 +360,7 @@ class ProgramRunner:
         access = await sandbox.prepare(environment, executable)
         scripts = filter(os.path.isfile, () if program.choice else program.command)  # as in `-- sh ~/agent.sh`
         access += SandboxAccess(sandbox.mount_scripts(map(Path, scripts)))
-        notices = RefusalNotices(self.client, run.job)
+        notices = SandboxNotices(self.client, run.job)
         with program.sandbox_access(sandbox, run.assignment) as program_access:
             access += program_access
             async with sandbox.open(access, notices.tell_agent, notices.tell_agent_of_limit) as confinement:

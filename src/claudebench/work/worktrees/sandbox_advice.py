@@ -88,7 +88,8 @@ def write_advice(clues: SandboxClues, project: Project, main_checkout: Path) -> 
     if settings := _propose_settings(clues, project):
         lines += [f"If agents may have this too, set it under {table}:", *settings]
     if clues.refused:
-        lines.append(f"If all tasks may reach these, type: {ALLOW_COMMAND} {shlex.join(clues.refused)}")
+        command = f"{ALLOW_COMMAND} {shlex.join(clues.refused)}"
+        lines.append(f"If all tasks may reach these, and none is your development server, type: {command}")
     elif not settings:
         lines.append(f"Add what it needs to sandbox_read, sandbox_write or sandbox_variables, under {table}.")
     lines.append(LAST_RESORT)

@@ -21,9 +21,9 @@ from claudebench.base.machine.project import SandboxNetwork, load_sandbox_settin
 from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.bubblewrap import Confinement, SandboxNotStarted
 from claudebench.work.programs.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
+from claudebench.work.programs.sandbox.configured_hosts import find_configured_access
 from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
 from claudebench.work.programs.sandbox.limits import LimitWatch, choose_limits
-from claudebench.work.programs.sandbox.network.configured import find_configured_access
 from claudebench.work.programs.sandbox.network.gate import Gate, write_name_settings
 from claudebench.work.programs.sandbox.network.rules import NetworkRules, SavedEntries, parse_valid_entries
 from claudebench.work.programs.sandbox.policy import Mount, SandboxAccess

@@ -18,6 +18,7 @@ from claudebench.base.settings import ALL_ADDRESSES, LOOPBACK, load
 from claudebench.client.address import find_own_server, parse_url
 from claudebench.core.store.address import StoreAddress
 from claudebench.errors import SettingsError
+from claudebench.work.programs.sandbox.network.rules import ServerRoute
 from claudebench.work.programs.sandbox.user_paths import hide_data_dir
 
 if TYPE_CHECKING:
@@ -40,24 +41,6 @@ UNAVAILABLE_SERVER = "the server at {} is not available ({}); if it does not run
 
 class ServerOpenToSandbox(SettingsError):
     """The server would take a sandbox for its user."""
-
-
-class ServerRoute(NamedTuple):
-    """The way from a sandbox to the worker's server.
-
-    Attributes:
-        host: the host in the server's URL.
-        port: the port in the server's URL.
-        socket_path: the server's listener for sandboxes. It is an abstract socket, so it begins with a null character,
-            and each connection must pass `is_own_listener`. It is '' if the server can only be reached at its URL.
-        closed: the hosts and ports that no sandbox may reach, and that the user cannot name. This machine is
-            `localhost`.
-    """
-
-    host: str
-    port: int
-    socket_path: str
-    closed: tuple[tuple[str, int], ...]
 
 
 class HealthReply(NamedTuple):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from claudebench.base.machine.project import SandboxNetwork, projects_file, remember_sandbox_network
 from claudebench.errors import SettingsError, join_names
 from claudebench.work.merge_queue.local_notes import LocalNotes
-from claudebench.work.programs.sandbox.network.allowing import allow_hosts
+from claudebench.work.programs.sandbox.allowed_hosts import allow_hosts
 from claudebench.work.programs.sandbox.network.refusals import ALLOW_COMMAND, RefusalCause
 from claudebench.work.runner.project.variable_ports import find_variable_ports
 

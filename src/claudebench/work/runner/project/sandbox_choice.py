@@ -16,9 +16,9 @@ from claudebench.base.machine.project import (
 )
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import GitError
+from claudebench.work.programs.sandbox.allowed_hosts import require_valid_hosts
 from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
 from claudebench.work.programs.sandbox.default import keep_default, with_default
-from claudebench.work.programs.sandbox.network.allowing import require_valid_hosts
 from claudebench.work.programs.sandbox.user_paths import read_user_mounts
 from claudebench.work.worktrees.checkout import open_checkout
 

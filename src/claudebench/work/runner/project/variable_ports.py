@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.work.programs.sandbox.network.allowing import can_be_opened
-from claudebench.work.programs.sandbox.network.configured import find_configured_access
+from claudebench.work.programs.sandbox.allowed_hosts import can_be_opened
+from claudebench.work.programs.sandbox.configured_hosts import find_configured_access
 from claudebench.work.programs.sandbox.network.destinations import USUAL_PORTS, entry_of_url, is_loopback_host
 from claudebench.work.programs.sandbox.network.rules import parse_valid_entries
 from claudebench.work.programs.sandbox.server_route import current_route

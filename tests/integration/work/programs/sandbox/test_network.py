@@ -23,8 +23,8 @@ from tests.support.sample_tasks import make_task
 from claudebench.base.machine.project import Project, SandboxNetwork, load_sandbox_settings
 from claudebench.testing import eventually
 from claudebench.work.programs.sandbox import server_route
+from claudebench.work.programs.sandbox.allowed_hosts import allow_hosts
 from claudebench.work.programs.sandbox.network import outbound, rules
-from claudebench.work.programs.sandbox.network.allowing import allow_hosts
 from claudebench.work.programs.sandbox.network.destinations import is_private, parse_address
 from claudebench.work.programs.sandbox.network.proxy import PROXY_VARIABLES
 from claudebench.work.programs.sandbox.network.refusals import RefusalCause
@@ -238,7 +238,7 @@ async def test_store_cannot_be_named(lab: NetworkLab, monkeypatch: pytest.Monkey
     assert "store" in refused.err
     assert load_sandbox_settings(lab.shop).sandbox_hosts == targets
 
-    monkeypatch.setattr(server_route, "_route", server_route.ServerRoute("127.0.0.1", 9, "", (("localhost", port),)))
+    monkeypatch.setattr(server_route, "_route", rules.ServerRoute("127.0.0.1", 9, "", (("localhost", port),)))
     assert set(await lab.probe(*targets)) == {"failed"}
     assert set(lab.causes.values()) == {RefusalCause.CLOSED}
     assert lab.service.connections == 0

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
     from claudebench.testing import Server
-    from claudebench.work.programs.sandbox.server_route import ServerRoute
+    from claudebench.work.programs.sandbox.network.rules import ServerRoute
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the sandbox")
 

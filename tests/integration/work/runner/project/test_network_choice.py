@@ -20,8 +20,8 @@ from claudebench.base.machine.project import (
 )
 from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox import server_route
+from claudebench.work.programs.sandbox.allowed_hosts import allow_hosts
 from claudebench.work.programs.sandbox.network import outbound, rules
-from claudebench.work.programs.sandbox.network.allowing import allow_hosts
 from claudebench.work.programs.sandbox.network.proxy import PROXY_VARIABLES
 from claudebench.work.runner.project.variable_ports import find_variable_ports
 from claudebench.work.worktrees.worktrees import Worktrees

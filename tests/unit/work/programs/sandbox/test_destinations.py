@@ -6,7 +6,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from claudebench.work.programs.sandbox.network.configured import find_configured_access
+from claudebench.work.programs.sandbox.configured_hosts import find_configured_access
 from claudebench.work.programs.sandbox.network.destinations import Destination, entry_of_url, is_private, parse_entry
 from claudebench.work.programs.sandbox.network.proxy import find_proxy, parse_proxy_request
 

@@ -5,6 +5,6 @@
 | `namespace`, `netlink`, `socket_factory` | The network, which sends each outgoing TCP connection to the gate |
 | `gate`, `name_server`, `port_watch` | What listens there |
 | `outbound`, `proxy`, `streams` | The connections that the gate opens in the sandbox's place |
-| `destinations`, `rules`, `allowing` | What a sandbox may reach, and how the user adds to that |
+| `destinations`, `rules` | What a sandbox may reach |
 | `refusals` | What it did not reach |
 """

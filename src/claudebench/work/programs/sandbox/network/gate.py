@@ -149,18 +149,19 @@ class Gate:
         """Return the destinations that programs look for on loopback, and that have no listener yet."""
         rules = self._rules
         entries = [entry for entry in rules.entries if not rules.is_closed(entry, is_on_machine=True)]
-        destinations = (
-            Destination(entry.host, port) for entry in (*rules.own_services, *entries) for port in entry.ports
-        )
-        local = (each for each in destinations if is_loopback_host(each.host) or each.host in self._loopback_names)
-        return [destination for destination in dict.fromkeys(local) if destination not in self._named_ports]
+        local = [entry for entry in (*rules.own_services, *entries) if self._is_on_loopback(entry.host)]
+        destinations = dict.fromkeys(Destination(entry.host, port) for entry in local for port in entry.ports)
+        return [destination for destination in destinations if destination not in self._named_ports]
+
+    def _is_on_loopback(self, host: str) -> bool:
+        return is_loopback_host(host) or host in self._loopback_names
 
     def _listen_on(self, ports: Sequence[Destination], spare: Sequence[socket.socket]) -> None:
         unused = list(spare)
         for destination in ports:
             self._named_ports.add(destination)
             for address in _list_inner_addresses(destination):
-                listener = next((each for each in unused if each.family == _family_of(address)), None)
+                listener = next((candidate for candidate in unused if candidate.family == _family_of(address)), None)
                 if not listener:  # the kernel has no IPv6
                     continue
                 unused.remove(listener)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Coroutine
 from contextlib import contextmanager
 from enum import Enum, auto
@@ -29,7 +30,7 @@ class RefusalCause(Enum):
 EXPLANATIONS = {
     RefusalCause.NOT_LISTED: "it is not a listed host",
     RefusalCause.PRIVATE: "it has a private address",
-    RefusalCause.MACHINE_PORT: "that service runs outside, and a sandbox has its own ports",
+    RefusalCause.MACHINE_PORT: "that service runs outside",
     RefusalCause.CLOSED: "it belongs to ClaudeBench",
     RefusalCause.PROXY: "the proxy has failed",
 }
@@ -60,9 +61,11 @@ class NetworkRefusal(NamedTuple):
 
     def __str__(self) -> str:
         """Return the statement, and the command with which the user allows the destination."""
-        if self.can_be_allowed:
-            return f"{self.statement} · to allow it: {ALLOW_COMMAND} {self.entry}"
-        return self.statement
+        if not self.can_be_allowed:
+            return self.statement
+        # A check that reaches the user's copy of the project tests that copy.
+        caution = ", unless it is your development server" if self.cause is RefusalCause.MACHINE_PORT else ""
+        return f"{self.statement} · to allow it{caution}: {ALLOW_COMMAND} {shlex.quote(self.entry)}"
 
 
 RefusalNotice = Callable[[NetworkRefusal], Coroutine[object, object, None]]

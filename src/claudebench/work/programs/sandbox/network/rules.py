@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.project import load_sandbox_settings, projects_file
 from claudebench.errors import SettingsError
@@ -24,7 +24,24 @@ if TYPE_CHECKING:
 
     from claudebench.work.programs.sandbox.network.destinations import IpAddress
     from claudebench.work.programs.sandbox.network.proxy import HttpProxy
-    from claudebench.work.programs.sandbox.server_route import ServerRoute
+
+
+class ServerRoute(NamedTuple):
+    """The way from a sandbox to the worker's server.
+
+    Attributes:
+        host: the host in the server's URL.
+        port: the port in the server's URL.
+        socket_path: the server's listener for sandboxes. It is an abstract socket, so it begins with a null character,
+            and each connection must pass `is_own_listener`. It is '' if the server can only be reached at its URL.
+        closed: the hosts and ports that no sandbox may reach, and that the user cannot name. This machine is
+            `localhost`.
+    """
+
+    host: str
+    port: int
+    socket_path: str
+    closed: tuple[tuple[str, int], ...]
 
 
 def parse_valid_entries(texts: Iterable[str]) -> list[Destination]:

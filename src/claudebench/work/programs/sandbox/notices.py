@@ -25,7 +25,7 @@ ASK_THE_USER = "Do not work around it. If the task needs it, end with a question
 OWN_SERVER = "A server that you start yourself can use that port."
 
 
-class RefusalNotices:
+class SandboxNotices:
     """The notices of one run. They are dropped if the server is away, because the worker also prints each refusal."""
 
     def __init__(self, client: AsyncClient, job: Job) -> None:
