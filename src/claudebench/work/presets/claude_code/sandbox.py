@@ -55,6 +55,7 @@ TRUSTED = "hasTrustDialogAccepted"
 LOGIN_FOLDER = "CLAUDE_SECURESTORAGE_CONFIG_DIR"
 API_HOST = "api.anthropic.com"
 LOGIN_HOSTS = ("platform.claude.com", API_HOST)
+FOUNDRY_LOGIN_HOST = "login.microsoftonline.com"
 QUIET_HOSTS = (
     *LOGIN_HOSTS,
     "mcp-proxy.anthropic.com",  # the connectors of a subscription
@@ -102,7 +103,7 @@ def _list_model_hosts(environment: Mapping[str, str]) -> list[str]:
     elif is_switched_on(environment.get("CLAUDE_CODE_USE_VERTEX")):
         hosts += list_vertex_hosts(environment)
     elif is_switched_on(environment.get("CLAUDE_CODE_USE_FOUNDRY")):
-        hosts.append("login.microsoftonline.com")
+        hosts.append(FOUNDRY_LOGIN_HOST)
         if resource := environment.get("ANTHROPIC_FOUNDRY_RESOURCE"):
             hosts.append(f"{resource}.services.ai.azure.com")
     elif not environment.get("ANTHROPIC_BASE_URL"):

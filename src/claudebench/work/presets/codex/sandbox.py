@@ -39,6 +39,7 @@ KEYRING = (
     'its login is in the keyring, which the sandbox cannot reach; set cli_auth_credentials_store = "file" '
     "in its config.toml, and run: codex login"
 )
+API_HOST = "api.openai.com"
 LOCAL_PORTS = {"ollama": 11434, "lmstudio": 1234}
 QUIET_HOSTS = ("chatgpt.com", "ab.chatgpt.com")  # its list of models, and its metrics
 PLUGIN_CATALOGUE_HOSTS = ("github.com", "api.github.com")
@@ -109,7 +110,7 @@ def _list_hosts(name: str, provider: Json, config: Json, environment: Mapping[st
         urls += [config.get("chatgpt_base_url"), environment.get("CODEX_REFRESH_TOKEN_URL_OVERRIDE")]
         urls += [config.get("openai_base_url"), environment.get("OPENAI_BASE_URL")]
         if not provider.get("base_url"):
-            hosts.append("api.openai.com")
+            hosts.append(API_HOST)
     elif name in LOCAL_PORTS:
         port = environment.get("CODEX_OSS_PORT") or LOCAL_PORTS[name]
         urls.append(environment.get("CODEX_OSS_BASE_URL") or f"http://localhost:{port}")
