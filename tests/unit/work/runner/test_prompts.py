@@ -22,7 +22,12 @@ from claudebench.work.runner.prompts import (
 
 TASK = TaskBriefing(make_task(id="t-2", text="Add a docstring"))
 WORKTREE: Any = SimpleNamespace(
-    is_new=True, base="0" * 40, stale_manifests=[], state=RoundState(), files=SimpleNamespace(sandbox=None)
+    is_new=True,
+    temporary_folder="scratch",
+    base="0" * 40,
+    stale_manifests=[],
+    state=RoundState(),
+    files=SimpleNamespace(sandbox=None),
 )
 CHANGE = ChangeRecord(id="0" * 12)
 
