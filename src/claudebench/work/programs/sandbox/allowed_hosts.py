@@ -7,12 +7,10 @@ from typing import TYPE_CHECKING
 from claudebench.base.machine.project import add_sandbox_hosts, projects_file
 from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.network.destinations import (
-    LOCALHOST,
     Destination,
-    is_loopback_host,
-    is_own_address,
-    parse_address,
+    list_spellings,
     parse_entry,
+    resolve_host,
 )
 from claudebench.work.programs.sandbox.server_route import list_closed_addresses
 
@@ -48,10 +46,10 @@ def require_valid_hosts(settings: SandboxSettings) -> None:
 
 def can_be_opened(entry: Destination) -> bool:
     """Return False for the store's address, and for the port at which a server takes its user's requests."""
-    address = parse_address(entry.host)
-    is_on_machine = is_loopback_host(entry.host) or (address and is_own_address(address))
-    hosts = (entry.host, LOCALHOST) if is_on_machine else (entry.host,)
-    return set(list_closed_addresses()).isdisjoint((host, port) for host in hosts for port in entry.ports)
+    closed = list_closed_addresses()
+    if not any(address.port in entry.ports for address in closed):  # most entries need no lookup
+        return True
+    return closed.isdisjoint(list_spellings(entry, resolve_host(entry.host) or ()))
 
 
 def _parse_open_entry(text: str) -> Destination:

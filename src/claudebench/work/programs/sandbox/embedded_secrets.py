@@ -9,12 +9,13 @@ from __future__ import annotations
 import glob
 import os
 import re
+import stat
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.work.programs.sandbox.installations import SYSTEM_PATH
 from claudebench.work.programs.sandbox.registry_settings import CredentialFilter, SettingsCopy, read_settings_file
-from claudebench.work.programs.sandbox.variables import is_secret, remove_logins
+from claudebench.work.programs.sandbox.variables import is_secret, remove_logins, remove_proxy_logins
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -32,6 +33,11 @@ VARIABLE_FILES = (
     "etc/homebrew/brew.env", ".env", ".env.local", ".envrc",
 )  # fmt: skip
 """Both are glob patterns below the top folder of an installation. Their first part is literal."""
+PROXY_FILES = (
+    "environment", "profile.d/*", "apt/apt.conf", "apt/apt.conf.d/*", "dnf/dnf.conf", "wgetrc", "gitconfig", "npmrc",
+    "pip.conf", "xdg/pip/pip.conf",
+)  # fmt: skip
+"""The files below `/etc` in which a machine's proxy is usually set."""
 ASSIGNMENT = re.compile(
     r"""
     (?P<start> \b(?P<shell>\w+)= | "(?P<json>\w+)":\s* | \b(setenv|set\ -\w+)\ (?P<other_shell>\w+)\ )
@@ -58,6 +64,16 @@ def copy_without_secrets(
                 text = ASSIGNMENT.sub(_empty_if_secret, remove_logins(original))
             if text != original:
                 yield from (SettingsCopy(target, text) for target in targets)
+
+
+def copy_without_proxy_login(system_settings: Path = Path("/etc")) -> Iterator[SettingsCopy]:
+    """Yield a copy of each of the system's files that has the proxy's password."""
+    for pattern in PROXY_FILES:
+        for path in map(Path, _find(system_settings, pattern)):
+            original = read_settings_file(path) or ""
+            is_visible = bool(original) and path.stat().st_mode & stat.S_IROTH
+            if is_visible and (text := remove_proxy_logins(original)) != original:
+                yield SettingsCopy(path, text)
 
 
 def _find_candidates(prefix: Path) -> Iterator[tuple[str, Path]]:

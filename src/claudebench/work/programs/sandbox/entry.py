@@ -30,6 +30,7 @@ KEYCTL = {"x86_64": 250, "aarch64": 219}
 KEYCTL_JOIN_SESSION_KEYRING = 1
 KEY_CALLS = {0xC000003E: (248, 250), 0x40000003: (286, 288), 0xC00000B7: (217, 219), 0x40000028: (309, 311)}
 """The range of the system calls add_key, request_key and keyctl, for x86-64, i386, AArch64 and ARM (linux/audit.h)."""
+PR_SET_DUMPABLE = 4
 KILLED_FIRST = b"1000"  # the highest oom_score_adj
 
 # For seccomp(2): the operations of classic BPF, offsets in `struct seccomp_data`, and a filter's results.
@@ -61,6 +62,7 @@ def main(start_file: int, command: list[str]) -> int:
     _close_inherited_files()
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # process 1 receives only the signals that it handles
 
+    _set_traceable(is_traceable=False)  # or a program could make this process outlive bubblewrap
     program = os.fork()
     if not program:
         _execute(command, directory, environment)
@@ -103,6 +105,10 @@ def _wait_for_network(gate_channel: int) -> None:
         sys.exit(os.fsdecode(reply))
 
 
+def _set_traceable(*, is_traceable: bool) -> None:
+    ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, ctypes.c_ulong(is_traceable))
+
+
 def _close_inherited_files() -> None:
     """Close all but the standard streams. With the worker's pipe or a lock, a program could outlive its task."""
     highest = max(map(int, os.listdir("/proc/self/fd")))  # noqa: PTH208 - pathlib is slow to import
@@ -113,6 +119,7 @@ def _execute(command: list[str], directory: bytes, environment: dict[bytes, byte
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    _set_traceable(is_traceable=True)  # the files in `/proc/self` are otherwise root's
     with suppress(OSError), open("/proc/self/oom_score_adj", "wb") as file:  # noqa: PTH123 - pathlib is slow to import
         file.write(KILLED_FIRST)
     try:

@@ -171,24 +171,26 @@ class Sandbox:
     def _plan_network(self, access: SandboxAccess) -> NetworkRules:
         return NetworkRules(
             saved=SavedEntries(self.checkouts[0]),
-            is_strict=self._read_network() is SandboxNetwork.LISTED,
+            is_strict=self._is_strict(),
             configured=parse_valid_entries(access.hosts),
             quiet=parse_valid_entries(access.quiet_hosts),
             proxy=access.proxy,
             server=current_route(),
         )
 
-    def _read_network(self) -> SandboxNetwork | None:
-        """Return the user's choice. Another worker can make the strict list, and import issues, while this one runs."""
+    def _is_strict(self) -> bool:
+        """Another worker can make the strict list, and import issues, while this one runs."""
         with suppress(SettingsError):  # the user is editing the file
-            return self.project.sandbox_network or load_sandbox_settings(self.checkouts[0]).sandbox_network
-        return SandboxNetwork.LISTED
+            saved = load_sandbox_settings(self.checkouts[0])
+            return SandboxNetwork.LISTED in {self.project.sandbox_network, saved.sandbox_network}
+        return True
 
     def _mount_name_settings(self) -> Iterator[Mount]:
         for target, text in write_name_settings().items():
-            copy = self.folder / target.name
-            copy.write_text(text)
-            yield Mount(copy, target)
+            if target.exists():  # no mount point can be created in `/etc`
+                copy = self.folder / target.name
+                copy.write_text(text)
+                yield Mount(copy, target)
 
     def _find_user_access(self, environment: Mapping[str, str], program: str) -> SandboxAccess:
         """Return the user's variables and tools, and the paths in the user's settings."""

@@ -14,10 +14,16 @@ from urllib.parse import unquote
 
 from claudebench.base.machine.peer_user import Endpoint, is_own_address
 from claudebench.base.machine.sandbox_listener import is_own_listener, name_sandbox_listener
-from claudebench.base.settings import ALL_ADDRESSES, LOOPBACK, load
+from claudebench.base.settings import ALL_ADDRESSES, load
 from claudebench.client.address import find_own_server, parse_url
 from claudebench.core.store.address import StoreAddress
 from claudebench.errors import SettingsError
+from claudebench.work.programs.sandbox.network.destinations import (
+    Destination,
+    list_spellings,
+    normalise_host,
+    resolve_host,
+)
 from claudebench.work.programs.sandbox.network.rules import ServerRoute
 from claudebench.work.programs.sandbox.user_paths import hide_data_dir
 
@@ -83,23 +89,23 @@ def connect_sandboxes(url: str) -> None:
 
     own_host = "localhost" if is_own_address(reply.peer) else server.host
     closed = [(own_host, server.port), *stores, *list_closed_addresses()]
-    _route = ServerRoute(server.host, server.port, listener, _normalise(closed))
+    _route = ServerRoute(server.host, server.port, listener, _spell_out(closed))
 
 
-def list_closed_addresses() -> tuple[tuple[str, int], ...]:
+def list_closed_addresses() -> frozenset[Destination]:
     """Return the addresses of the user's default server and of the store in their settings. No server has to run."""
     settings = load()
     server = parse_url(find_own_server())
     addresses = [(server.host, server.port)]
     if settings.redis_url:
         addresses += StoreAddress.from_url(settings.redis_url).list_tcp_addresses()
-    return _normalise(addresses)
+    return _spell_out(addresses)
 
 
-def _normalise(addresses: Iterable[tuple[str, int]]) -> tuple[tuple[str, int], ...]:
-    """Return each address once, with one name for this machine."""
-    named = [("localhost" if host in LOOPBACK | ALL_ADDRESSES else host, port) for host, port in addresses]
-    return tuple(dict.fromkeys(named))
+def _spell_out(addresses: Iterable[tuple[str, int]]) -> frozenset[Destination]:
+    destinations = (Destination(normalise_host(host), port) for host, port in addresses)
+    spellings = (list_spellings(destination, resolve_host(destination.host) or ()) for destination in destinations)
+    return frozenset().union(*spellings)
 
 
 def _find_listener(server: Endpoint) -> str:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.programs.sandbox.admission import FileAdmission
-from claudebench.work.programs.sandbox.embedded_secrets import copy_without_secrets
+from claudebench.work.programs.sandbox.embedded_secrets import copy_without_proxy_login, copy_without_secrets
 from claudebench.work.programs.sandbox.git_settings import LOCATION_VARIABLES, GitSettings, copy_git_settings
 from claudebench.work.programs.sandbox.installations import SYSTEM_PATH, find_installations
 from claudebench.work.programs.sandbox.policy import Mount, SandboxAccess
@@ -119,7 +119,7 @@ def find_tool_access(environment: Mapping[str, str], folders: ToolFolders, progr
     files = [*_list_tool_files(environment), *(path for copy in copies for path in copy.named_files)]
     installations = _search(_stamp(programs, admission), _stamp(files, admission), home, admission)
     mounts = [*find_installations([Path(program)], home, admission), *_find_own_installation(home), *installations]
-    copies[:0] = copy_without_secrets(mounts, environment, admission)
+    copies[:0] = (*copy_without_proxy_login(), *copy_without_secrets(mounts, environment, admission))
     mounts += [_save(copy, folders.copies) for copy in copies]
     mounts += _copy_shims(environment, installations, folders.copies)
 

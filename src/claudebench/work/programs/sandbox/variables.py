@@ -38,6 +38,7 @@ PATH_LIST = re.compile(r":?/[^\s=]*")
 BUNDLER_LOGIN = re.compile(r"BUNDLE_(?!(BUILD|MIRROR|LOCAL|GEM)__)\S+__\S+")  # named after a host: BUNDLE_EXAMPLE__COM
 CONDA_LOGIN = re.compile(r"(https?://[^/\s]+)/t/[\w-]{16,}")
 WEB_LOGIN = re.compile(r"\b(https?://|socks5h?://)[^/\s\"']*@")
+PROXY_LOGIN = re.compile(r"""(proxy["']?[\s=:]+["']?(?:\w+://)?)[^\s/"']+@""", re.IGNORECASE)  # the scheme is optional
 LOOPBACK_URL = re.compile(r"[\w+:]+://([^/\s?#]*@)?(localhost|127(\.\d+){3}|\[::1\])(:\d+)?(/[\w./-]*)?(\?[\w=&-]*)?")
 
 
@@ -47,7 +48,11 @@ def drop_secrets(environment: Mapping[str, str], kept: Collection[str]) -> dict[
     for name, value in environment.items():
         if name in PROXY_VARIABLES:  # the gate uses the proxy, and a program's own servers must not go through it
             continue
-        if name in kept or _is_local_service(name, value):
+        if name in kept:
+            variables[name] = value
+        elif name.lower().endswith("_proxy") and "@" in value:  # such as PIP_PROXY
+            continue
+        elif _is_local_service(name, value):
             variables[name] = value
         elif name not in DESKTOP_VARIABLES:
             # A registry keeps its address. Without it, a private package's name would be looked up in the public one.
@@ -68,7 +73,12 @@ def list_withheld(environment: Mapping[str, str], kept: Collection[str]) -> list
 
 def remove_logins(text: str) -> str:
     """Return a text without the user names, passwords and tokens in its web and proxy URLs."""
-    return CONDA_LOGIN.sub(r"\1", WEB_LOGIN.sub(r"\1", text))
+    return CONDA_LOGIN.sub(r"\1", WEB_LOGIN.sub(r"\1", remove_proxy_logins(text)))
+
+
+def remove_proxy_logins(text: str) -> str:
+    """Return a text without the logins in its proxy settings."""
+    return PROXY_LOGIN.sub(r"\1", text)
 
 
 def is_secret(name: str, value: str) -> bool:

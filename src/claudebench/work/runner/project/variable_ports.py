@@ -30,7 +30,7 @@ def find_variable_ports(
     closed = route.closed if route else ()
     ports: dict[str, str] = {}
     for name in sorted(variables):
-        if name.startswith(WORKER_VARIABLES):
+        if name.startswith(WORKER_VARIABLES) or name.lower().endswith("_proxy"):
             continue
         for address in parse_valid_entries([_read_address(name, variables)]):
             is_open = any(entry.covers(address) for entry in open_entries)

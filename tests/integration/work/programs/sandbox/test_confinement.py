@@ -88,6 +88,12 @@ async def run(worktree: Worktree, script: str) -> str:
     return result.output
 
 
+async def test_the_first_process_cannot_be_traced(shop: Path) -> None:
+    """A program cannot change the process whose end kills all others."""
+    async with task(shop) as worktree:
+        assert "denied" in await run(worktree, "true < /proc/1/mem")
+
+
 async def test_no_step_escapes(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:
     """Setup, agent, hook and check reach none of the user's files, sockets or processes, and the change lands."""
     home = backlog.home

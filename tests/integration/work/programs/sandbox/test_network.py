@@ -25,7 +25,12 @@ from claudebench.testing import eventually
 from claudebench.work.programs.sandbox import server_route
 from claudebench.work.programs.sandbox.allowed_hosts import allow_hosts
 from claudebench.work.programs.sandbox.network import outbound, rules
-from claudebench.work.programs.sandbox.network.destinations import is_private, parse_address
+from claudebench.work.programs.sandbox.network.destinations import (
+    Destination,
+    is_own_address,
+    is_private,
+    parse_address,
+)
 from claudebench.work.programs.sandbox.network.proxy import PROXY_VARIABLES
 from claudebench.work.programs.sandbox.network.refusals import RefusalCause
 from claudebench.work.programs.sandbox.network.streams import ByteStream, exchange
@@ -135,9 +140,10 @@ async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
         lab.looked_up.append(name)
         return [parse_address(NAMES[name])] if name in NAMES else []
 
-    monkeypatch.setattr(outbound, "_ask_resolver", resolve)
+    monkeypatch.setattr(outbound, "resolve_host", resolve)
     monkeypatch.setattr(outbound, "_is_loopback", lambda address: address.is_loopback and str(address) != PUBLIC)
     monkeypatch.setattr(server_route, "_route", None)
+    monkeypatch.setattr(rules, "is_own_address", lambda address: str(address) != PUBLIC and is_own_address(address))
     for module in (rules, outbound):
         monkeypatch.setattr(module, "is_private", lambda address: str(address) != PUBLIC and is_private(address))
     async with AsyncExitStack() as servers:
@@ -195,14 +201,22 @@ async def test_strict_list(lab: NetworkLab) -> None:
     assert list(lab.causes) == [f"docs.example.com:{lab.proxy.port}", "secret.example.com", "1.1.1.1"]
 
 
-async def test_only_a_name_opens_a_private_address(lab: NetworkLab) -> None:
-    """A wildcard opens public hosts only, and an exact name opens its private address."""
+async def test_no_name_opens_the_machine(lab: NetworkLab) -> None:
+    """A listed name that gets this machine's address opens nothing, until the user names that port of the machine."""
     port = lab.service.port
-    targets = (f"cdn.example.com:{port}", f"inner.example.com:{port}")
-    allow_hosts(lab.shop, [f"*.example.com:{port}"])
-    assert await lab.probe(*targets, sandbox_network=SandboxNetwork.LISTED) == ["pong", "failed"]
-    allow_hosts(lab.shop, [f"inner.example.com:{port}"])
-    assert await lab.probe(*targets, sandbox_network=SandboxNetwork.LISTED) == ["pong", "pong"]
+    targets = (f"cdn.example.com:{port}", f"inner.example.com:{port}", "nas.example.com:443")
+    allow_hosts(lab.shop, [f"*.example.com:{port}", "*.example.com", f"inner.example.com:{port}"])
+    assert await lab.probe(*targets, sandbox_network=SandboxNetwork.LISTED) == ["pong", "failed", "failed"]
+    assert lab.causes == {f"localhost:{port}": RefusalCause.MACHINE_PORT, "nas.example.com": RefusalCause.PRIVATE}
+    allow_hosts(lab.shop, [f"localhost:{port}"])
+    assert await lab.probe(targets[1], sandbox_network=SandboxNetwork.LISTED) == ["pong"]
+
+
+async def test_any_name_server_is_the_gate(lab: NetworkLab) -> None:
+    """A query for another name server gets the gate's answer, so the machine's own `resolv.conf` works too."""
+    query = "import dns.query as q, dns.message as m; print(q.udp(m.make_query('docs.example.com', 'A'), '{}', 30))"
+    for server in ("127.0.0.53", "10.9.8.7"):
+        assert "IN A 198.18." in (await lab.run(f'{sys.executable} -c "{query.format(server)}"')).output
 
 
 async def test_allowing_needs_no_restart(lab: NetworkLab) -> None:
@@ -233,12 +247,14 @@ async def test_store_cannot_be_named(lab: NetworkLab, monkeypatch: pytest.Monkey
     port = lab.service.port
     targets = (f"localhost:{port}", f"127.0.0.2:{port}", f"inner.example.com:{port}")
     allow_hosts(lab.shop, targets)
-    variables = {"CLAUDEBENCH_REDIS_URL": f"redis://127.0.0.1:{port}"}
+    variables = {"CLAUDEBENCH_REDIS_URL": f"redis://127.0.0.3:{port}"}
     refused = await run_command(lab.shop, "sandbox", "allow", "example.com", targets[0], environment=variables)
     assert "store" in refused.err
     assert load_sandbox_settings(lab.shop).sandbox_hosts == targets
 
-    monkeypatch.setattr(server_route, "_route", rules.ServerRoute("127.0.0.1", 9, "", (("localhost", port),)))
+    monkeypatch.setattr(
+        server_route, "_route", rules.ServerRoute("127.0.0.1", 9, "", frozenset({Destination("localhost", port)}))
+    )
     assert set(await lab.probe(*targets)) == {"failed"}
     assert set(lab.causes.values()) == {RefusalCause.CLOSED}
     assert lab.service.connections == 0
@@ -258,13 +274,15 @@ async def test_proxy_with_password(lab: NetworkLab, monkeypatch: pytest.MonkeyPa
     """The gate logs in at the proxy. A program that names the proxy gets neither its password nor further hosts."""
     url = f"http://{LOGIN}@127.0.0.1:{lab.proxy.port}"
     monkeypatch.setenv("HTTPS_PROXY", url)
-    write_files(Path.home(), {".npmrc": f"https-proxy={url}\n"})
+    monkeypatch.setenv("PIP_PROXY", url)
+    write_files(Path.home(), {".npmrc": f"https-proxy={url}\nproxy = {url.removeprefix('http://')}\n"})
     target = f"far.example.com:{lab.service.port}"
     allow_hosts(lab.shop, [target])
     via = f"via:{lab.proxy.port}"
     targets = (target, f"{via}:{target}", f"{via}:docs.example.com:443", f"{via}:localhost:{lab.service.port}")
     assert await lab.probe(*targets, sandbox_network=SandboxNetwork.LISTED) == ["pong", "pong", "403", "403"]
-    assert await lab.probe(targets[-1]) == ["403"]
+    allow_hosts(lab.shop, [f"127.0.0.2:{lab.proxy.port}"])
+    assert await lab.probe(targets[-1], f"{via}:127.0.0.2:{lab.proxy.port}") == ["403", "403"]
     assert lab.proxy.tunnels == [target, target]
     assert "proxy-canary" not in (await lab.run("cat ~/.npmrc /proc/*/environ /proc/*/cmdline")).output
 

@@ -176,4 +176,4 @@ def test_the_settings_name_closed_addresses(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv("CLAUDEBENCH_PORT", "7500")
     monkeypatch.setenv("CLAUDEBENCH_REDIS_URL", "redis+cluster://127.0.0.1:7001,store.example:7002")
 
-    assert server_route.list_closed_addresses() == (("localhost", 7500), ("localhost", 7001), ("store.example", 7002))
+    assert server_route.list_closed_addresses() == {("localhost", 7500), ("localhost", 7001), ("store.example", 7002)}

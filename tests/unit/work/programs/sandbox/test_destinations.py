@@ -3,12 +3,24 @@
 from __future__ import annotations
 
 from ipaddress import ip_address
+from typing import TYPE_CHECKING
 
 import pytest
+
+from claudebench.work.programs.sandbox.embedded_secrets import copy_without_proxy_login
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 from claudebench.work.programs.sandbox.configured_hosts import find_configured_access
 from claudebench.work.programs.sandbox.network.destinations import Destination, entry_of_url, is_private, parse_entry
 from claudebench.work.programs.sandbox.network.proxy import find_proxy, parse_proxy_request
+
+
+@pytest.fixture(autouse=True)
+def no_system_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ignore the registries of the machine that runs the tests."""
+    monkeypatch.setattr("claudebench.work.programs.sandbox.configured_hosts.SYSTEM_FILES", ())
 
 
 @pytest.mark.parametrize(
@@ -28,7 +40,20 @@ def test_an_entry_has_one_spelling(text: str, saved: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["", "*", "5432", "localhost", "https://example.com", "a.com:0", "a.com:70000", "a b", "a.*.com", "a.com\n"]
+    "text",
+    [
+        "",
+        "*",
+        "*.com",
+        "5432",
+        "localhost",
+        "https://example.com",
+        "a.com:0",
+        "a.com:70000",
+        "a b",
+        "a.*.com",
+        "a.com\n",
+    ],
 )
 def test_an_invalid_entry_is_refused(text: str) -> None:
     """A text that names no host, or no port of this machine, is refused."""
@@ -89,6 +114,41 @@ def test_registries_are_open_and_proxies_are_not() -> None:
     assert access.proxy
     assert (access.proxy.address, access.proxy.login) == (("proxy", 3128), "ada:p@ss")
     assert "p@ss" not in repr(access)
+
+
+@pytest.mark.parametrize(
+    ("text", "hosts", "proxy_port"),
+    [
+        ("proxy_servers:\n  https: http://localhost:3128\nchannels:\n- https://a.example", ["a.example"], 3128),
+        ("[global]\nproxy = ada:pw@proxy:8080\nextra-index-url =\n  https://a.example/simple", ["a.example"], 8080),
+        ('[[index]]\nname = "own"\nurl = "https://a.example/simple"', ["a.example"], None),
+        ("registry=https://proxy.example/\nGOPROXY=https://a.example", ["proxy.example", "a.example"], None),
+        (
+            'init-author-url=https://a.example\nsonar.host.url=https://a.example\nAPI_URL = "http://localhost:1"',
+            [],
+            None,
+        ),
+    ],
+)
+def test_only_the_setting_of_a_registry_opens_its_host(text: str, hosts: list[str], proxy_port: int | None) -> None:
+    """The key of a URL decides whether it is a registry, a proxy, or neither."""
+    access = find_configured_access({}, [text])
+    assert access.hosts == hosts
+    assert (access.proxy and access.proxy.address.port) == proxy_port
+
+
+def test_npm_run_passes_on_no_registry() -> None:
+    """Under `npm run`, npm's variables can come from the repository, and open nothing."""
+    assert not find_configured_access({"npm_execpath": "npm", "npm_config_registry": "http://localhost:1"}, ()).hosts
+
+
+def test_the_system_keeps_the_proxy_password(tmp_path: Path) -> None:
+    """The sandbox gets copies of the system's proxy settings without the login."""
+    (tmp_path / "apt").mkdir()
+    (tmp_path / "apt/apt.conf").write_text('Acquire::http::Proxy "http://ada:p@ss@proxy:3128";')
+    (tmp_path / "apt/apt.conf").chmod(0o644)
+    (copy,) = copy_without_proxy_login(tmp_path)
+    assert copy.text == 'Acquire::http::Proxy "http://proxy:3128";'
 
 
 def test_no_proxy() -> None:

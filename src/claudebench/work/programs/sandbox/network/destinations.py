@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import re
+import socket
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 IpAddress = IPv4Address | IPv6Address
 LOCALHOST = "localhost"
@@ -72,6 +76,8 @@ def parse_entry(text: str) -> Destination:
     host = normalise_host(match["host"])
     if not parse_address(host) and not HOST_NAME.fullmatch(host.removeprefix("*.")):
         raise ValueError(f"{text!r} is not a host; {FORMS}")
+    if host.startswith("*.") and host.count(".") == 1:
+        raise ValueError(f"{text!r} would open every host of a top-level domain; name a domain, as in *.example.com")
     if host.isdigit():
         raise ValueError(f"{text!r} is not a host; for a port of this machine, write localhost:{host}")
     if not match["port"]:
@@ -118,6 +124,22 @@ def is_loopback_host(host: str) -> bool:
     if address := parse_address(host):
         return address.is_loopback
     return host.rpartition(".")[2] == LOCALHOST
+
+
+def resolve_host(host: str) -> list[IpAddress] | None:
+    """Return a host's addresses, which are none if it does not exist. Return None if the resolver has failed."""
+    try:
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError) as error:
+        return None if getattr(error, "errno", None) == socket.EAI_AGAIN else []
+    addresses = (parse_address(str(address[0])) for *_, address in found)
+    return [address for address in addresses if address]
+
+
+def list_spellings(destination: Destination, addresses: Iterable[IpAddress]) -> set[Destination]:
+    """Return a destination under its name and its addresses. Two such sets overlap if they mean the same service."""
+    hosts = {LOCALHOST if is_own_address(address) else str(address) for address in addresses}
+    return {Destination(host, port) for host in (destination.host, *hosts) for port in destination.ports}
 
 
 def is_private(address: IpAddress) -> bool:

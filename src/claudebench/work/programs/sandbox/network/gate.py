@@ -148,7 +148,7 @@ class Gate:
     def _list_new_ports(self) -> list[Destination]:
         """Return the destinations that programs look for on loopback, and that have no listener yet."""
         rules = self._rules
-        entries = [entry for entry in rules.entries if not rules.is_closed(entry, is_on_machine=True)]
+        entries = [entry for entry in rules.entries if not rules.is_closed(entry)]
         local = [entry for entry in (*rules.own_services, *entries) if self._is_on_loopback(entry.host)]
         destinations = dict.fromkeys(Destination(entry.host, port) for entry in local for port in entry.ports)
         return [destination for destination in destinations if destination not in self._named_ports]
@@ -264,7 +264,7 @@ class Gate:
 
     def _describe_missed_port(self, port: int) -> NetworkRefusal:
         destination = Destination(LOCALHOST, port)
-        is_closed = self._rules.is_closed(destination, is_on_machine=True)
+        is_closed = self._rules.is_closed(destination)
         return NetworkRefusal(destination, RefusalCause.CLOSED if is_closed else RefusalCause.MACHINE_PORT)
 
     def _report(self, refusal: NetworkRefusal) -> None:

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 SANDBOX_ADDRESS = "198.18.0.1"
 """The sandbox's own address, and its name server. The range is reserved for benchmarks (RFC 2544)."""
 GATE_PORT = 1  # no program in the sandbox may bind a port below 1024
-DNS_PORT = 53
 AF_NETLINK = 16  # `socket` has no such name on macOS
 SOCKET_FACTORY = Path(__file__).resolve().with_name("socket_factory.py")
 FACTORY_TIMEOUT_S = 60
@@ -64,10 +63,10 @@ def configure_network(namespace: int, spare: Sequence[SocketKind], cleanup: Exit
     )
     routes, filters, listener, name_server, *others = create_sockets(namespace, [*kinds, *spare], cleanup)
     netlink.route_everything_to_loopback(routes, SANDBOX_ADDRESS)
-    netlink.redirect_outgoing_tcp(filters, SANDBOX_ADDRESS, GATE_PORT)
+    netlink.redirect_to_gate(filters, SANDBOX_ADDRESS, GATE_PORT)
     listener.bind((SANDBOX_ADDRESS, GATE_PORT))
     listener.listen(socket.SOMAXCONN)
-    name_server.bind((SANDBOX_ADDRESS, DNS_PORT))
+    name_server.bind((SANDBOX_ADDRESS, netlink.DNS_PORT))
     watchers = [other for other in others if other.type == socket.SOCK_RAW]
     return GateSockets(listener, name_server, watchers, [other for other in others if other not in watchers])
 
@@ -102,5 +101,6 @@ def _run_factory(namespace: int, kinds: Sequence[SocketKind]) -> list[int]:
         except subprocess.TimeoutExpired:
             raise TimeoutError("no sockets were created in time") from None
         if factory.returncode:
-            raise OSError(factory.stderr.decode(errors="replace").strip().rpartition("\n")[2])
+            last_line = factory.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise OSError(last_line or f"exit code {factory.returncode}")
         return [descriptor for _ in kinds for descriptor in socket.recv_fds(channel, 1, 1)[1]]

@@ -1,10 +1,12 @@
 """The netlink requests that configure a sandbox's network (rtnetlink(7), linux/netfilter/nf_tables.h).
 
-They do the same as these commands, whose programs many machines lack:
+They do the same as these commands, whose programs many machines lack. A number in a dict of attributes is
+its position in the header's enum, such as `nft_rule_attributes`.
 
     ip address add ADDRESS/32 dev lo
     ip route add default dev lo src ADDRESS
     nft add chain ip gate output '{ type nat hook output priority 0; }'
+    nft add rule ip gate output udp dport 53 dnat to ADDRESS:53
     nft add rule ip gate output ip daddr != 127.0.0.0/8 ip daddr != ADDRESS meta l4proto tcp dnat to ADDRESS:PORT
     nft add rule ip gate output ip daddr != 127.0.0.0/8 ip daddr != ADDRESS drop
 """
@@ -43,10 +45,13 @@ NFT_MSG_NEWRULE = 6
 NF_INET_LOCAL_OUT = 3
 NFT_META_L4PROTO = 16
 NFT_PAYLOAD_NETWORK_HEADER = 1
+NFT_PAYLOAD_TRANSPORT_HEADER = 2
 NFT_CMP_EQ = 0
 NFT_CMP_NEQ = 1
 NFT_NAT_DNAT = 1
 DESTINATION_OFFSET = 16  # in an IPv4 header
+PORT_OFFSET = 2  # of the destination, in a UDP header
+DNS_PORT = 53
 NF_DROP = 0
 VERDICT_REGISTER = 0
 FIRST_REGISTER = 1
@@ -66,36 +71,54 @@ def route_everything_to_loopback(channel: socket.socket, address: str) -> None:
     _send(channel, _message(RTM_NEWROUTE, CREATE, route + details))
 
 
-def redirect_outgoing_tcp(channel: socket.socket, address: str, port: int) -> None:
-    """Send TCP for all other machines to a port. `channel` is a NETLINK_NETFILTER socket. Raises `OSError`."""
+def redirect_to_gate(channel: socket.socket, address: str, port: int) -> None:
+    """Send DNS to an address, and TCP for other machines to its `port`. `channel` is a NETLINK_NETFILTER socket.
+
+    Raises:
+        OSError: the kernel lacks a part of nftables.
+    """
     packed = socket.inet_aton(address)
+    # The kernel removes the mount of our `resolv.conf` when the machine's file is replaced, as by a VPN client.
+    for_name_server = _require_protocol(socket.IPPROTO_UDP) + _require_port(DNS_PORT)
     for_other_machine = _require_other_destination(prefix=bytes([127])) + _require_other_destination(prefix=packed)
-    redirect_tcp = (
-        _expression("meta", {1: FIRST_REGISTER, 2: NFT_META_L4PROTO}),
-        _compare(NFT_CMP_EQ, bytes([socket.IPPROTO_TCP])),
-        _store(FIRST_REGISTER, packed),
-        _store(SECOND_REGISTER, struct.pack("!H", port)),
-        _expression("nat", {1: NFT_NAT_DNAT, 2: socket.AF_INET, 3: FIRST_REGISTER, 5: SECOND_REGISTER}),
-    )
     # Sending then fails at once. A datagram would otherwise vanish, and its program would wait for a reply.
     drop = _expression("immediate", {1: VERDICT_REGISTER, 2: {2: {1: NF_DROP}}})
-    subsystem = struct.pack("!2xH", NFNL_SUBSYS_NFTABLES)
+    rules = (
+        for_name_server + _redirect(packed, DNS_PORT),
+        for_other_machine + _require_protocol(socket.IPPROTO_TCP) + _redirect(packed, port),
+        for_other_machine + drop,
+    )
     changes = (
         _change(NFT_MSG_NEWTABLE, {1: "gate"}),
         _change(NFT_MSG_NEWCHAIN, {1: "gate", 3: "output", 4: {1: NF_INET_LOCAL_OUT, 2: 0}, 7: "nat"}),
-        _change(NFT_MSG_NEWRULE, {1: "gate", 2: "output", 4 | NESTED: for_other_machine + b"".join(redirect_tcp)}),
-        _change(NFT_MSG_NEWRULE, {1: "gate", 2: "output", 4 | NESTED: for_other_machine + drop}),
+        *(_change(NFT_MSG_NEWRULE, {1: "gate", 2: "output", 4 | NESTED: rule}) for rule in rules),
     )
+    subsystem = struct.pack("!2xH", NFNL_SUBSYS_NFTABLES)
     begin = _message(NFNL_MSG_BATCH_BEGIN, REQUEST, subsystem)
     end = _message(NFNL_MSG_BATCH_END, REQUEST, subsystem)
     _send(channel, b"".join((begin, *changes, end)), replies=len(changes))
 
 
+def _require_protocol(protocol: int) -> bytes:
+    return _expression("meta", {1: FIRST_REGISTER, 2: NFT_META_L4PROTO}) + _compare(NFT_CMP_EQ, bytes([protocol]))
+
+
+def _require_port(port: int) -> bytes:
+    packed = struct.pack("!H", port)
+    return _load(NFT_PAYLOAD_TRANSPORT_HEADER, PORT_OFFSET, len(packed)) + _compare(NFT_CMP_EQ, packed)
+
+
 def _require_other_destination(prefix: bytes) -> bytes:
-    load = _expression(
-        "payload", {1: FIRST_REGISTER, 2: NFT_PAYLOAD_NETWORK_HEADER, 3: DESTINATION_OFFSET, 4: len(prefix)}
-    )
-    return load + _compare(NFT_CMP_NEQ, prefix)
+    return _load(NFT_PAYLOAD_NETWORK_HEADER, DESTINATION_OFFSET, len(prefix)) + _compare(NFT_CMP_NEQ, prefix)
+
+
+def _redirect(address: bytes, port: int) -> bytes:
+    target = _store(FIRST_REGISTER, address) + _store(SECOND_REGISTER, struct.pack("!H", port))
+    return target + _expression("nat", {1: NFT_NAT_DNAT, 2: socket.AF_INET, 3: FIRST_REGISTER, 5: SECOND_REGISTER})
+
+
+def _load(header: int, offset: int, size: int) -> bytes:
+    return _expression("payload", {1: FIRST_REGISTER, 2: header, 3: offset, 4: size})
 
 
 def _compare(operator: int, value: bytes) -> bytes:

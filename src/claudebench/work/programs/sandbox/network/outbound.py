@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from ipaddress import ip_address
@@ -18,7 +17,9 @@ from claudebench.work.programs.sandbox.network.destinations import (
     Destination,
     is_loopback_host,
     is_private,
+    list_spellings,
     parse_address,
+    resolve_host,
 )
 from claudebench.work.programs.sandbox.network.name_server import NAMES_MAX, NameKind
 from claudebench.work.programs.sandbox.network.proxy import ProxyFailed
@@ -97,11 +98,20 @@ class OutboundConnector:
             if rules.is_strict and not rules.is_listed(destination):
                 raise DestinationRefused(destination, RefusalCause.NOT_LISTED)
             addresses = await self._look_up(destination.host) or ()
-            if cause := rules.judge(destination, addresses):
-                raise DestinationRefused(destination, cause)
+            if await self._is_proxy(destination, addresses):  # it would open any further connection
+                raise DestinationRefused(destination, RefusalCause.CLOSED)
+            if refusal := rules.judge(destination, addresses):
+                raise DestinationRefused(*refusal)
             if rules.proxy and _needs_proxy(rules.proxy, destination, addresses):
                 return await self._connect_through(rules.proxy, destination, addresses)
             return await _connect_directly(addresses, destination.port)
+
+    async def _is_proxy(self, destination: Destination, addresses: Sequence[IpAddress]) -> bool:
+        proxy = self._rules.proxy
+        if not proxy or proxy.address.port != destination.port:
+            return False
+        spellings = list_spellings(proxy.address, await self._look_up(proxy.address.host) or ())
+        return not spellings.isdisjoint(list_spellings(destination, addresses))
 
     async def _connect_through(
         self, proxy: HttpProxy, destination: Destination, addresses: Sequence[IpAddress]
@@ -130,20 +140,11 @@ class OutboundConnector:
         if not lookup or monotonic() - lookup.began_s > LOOKUP_KEPT_S:
             if len(self._lookups) >= NAMES_MAX:
                 self._lookups.clear()
-            running = asyncio.get_running_loop().run_in_executor(self._threads, _ask_resolver, host)
+            running = asyncio.get_running_loop().run_in_executor(self._threads, resolve_host, host)
             lookup = self._lookups[host] = NameLookup(running, monotonic())
         timeout_s = max(0, lookup.began_s + LOOKUP_BEHIND_PROXY_S - monotonic()) if self._rules.proxy else None
         await asyncio.wait([lookup.addresses], timeout=timeout_s)
         return lookup.addresses.result() if lookup.addresses.done() else None
-
-
-def _ask_resolver(host: str) -> list[IpAddress] | None:
-    try:
-        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError) as error:
-        return None if getattr(error, "errno", None) == socket.EAI_AGAIN else []
-    addresses = (parse_address(str(address[0])) for *_, address in found)
-    return [address for address in addresses if address]
 
 
 async def _connect_to_listener(path: str) -> ByteStream:

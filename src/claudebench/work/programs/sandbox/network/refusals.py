@@ -31,7 +31,7 @@ EXPLANATIONS = {
     RefusalCause.NOT_LISTED: "it is not a listed host",
     RefusalCause.PRIVATE: "it has a private address",
     RefusalCause.MACHINE_PORT: "that service runs outside",
-    RefusalCause.CLOSED: "it belongs to ClaudeBench",
+    RefusalCause.CLOSED: "a program could leave the sandbox through it",
     RefusalCause.PROXY: "the proxy has failed",
 }
 

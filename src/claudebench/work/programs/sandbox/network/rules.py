@@ -11,12 +11,15 @@ from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.network.destinations import (
     LOCALHOST,
     Destination,
+    is_loopback_host,
     is_own_address,
     is_private,
+    list_spellings,
     normalise_host,
+    parse_address,
     parse_entry,
 )
-from claudebench.work.programs.sandbox.network.refusals import RefusalCause
+from claudebench.work.programs.sandbox.network.refusals import NetworkRefusal, RefusalCause
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -34,14 +37,13 @@ class ServerRoute(NamedTuple):
         port: the port in the server's URL.
         socket_path: the server's listener for sandboxes. It is an abstract socket, so it begins with a null character,
             and each connection must pass `is_own_listener`. It is '' if the server can only be reached at its URL.
-        closed: the hosts and ports that no sandbox may reach, and that the user cannot name. This machine is
-            `localhost`.
+        closed: the services that no sandbox may reach and that the user cannot name, as from `list_spellings`.
     """
 
     host: str
     port: int
     socket_path: str
-    closed: tuple[tuple[str, int], ...]
+    closed: frozenset[Destination]
 
 
 def parse_valid_entries(texts: Iterable[str]) -> list[Destination]:
@@ -116,15 +118,23 @@ class NetworkRules:
         """Return whether nobody needs to know that a destination was refused."""
         return any(entry.covers(destination) for entry in self.quiet)
 
-    def judge(self, destination: Destination, addresses: Sequence[IpAddress]) -> RefusalCause | None:
+    def judge(self, destination: Destination, addresses: Sequence[IpAddress]) -> NetworkRefusal | None:
         """Return why a destination with these addresses is refused, or None. It must be listed if that is required."""
-        if self.is_closed(destination, is_on_machine=any(map(is_own_address, addresses))):
-            return RefusalCause.CLOSED
+        if any(map(self.is_closed, list_spellings(destination, addresses))):
+            return NetworkRefusal(destination, RefusalCause.CLOSED)
+        if any(map(is_own_address, addresses)) and not self._names_this_machine(destination):
+            port = Destination(LOCALHOST, destination.port)
+            return None if self.is_named(port) else NetworkRefusal(port, RefusalCause.MACHINE_PORT)
         if not self.is_named(destination) and any(map(is_private, addresses)):
-            return RefusalCause.PRIVATE
+            return NetworkRefusal(destination, RefusalCause.PRIVATE)
         return None
 
-    def is_closed(self, destination: Destination, *, is_on_machine: bool) -> bool:
+    def _names_this_machine(self, destination: Destination) -> bool:
+        """A saved name does not count: its owner can give it this machine's address at any time."""
+        is_literal = is_loopback_host(destination.host) or parse_address(destination.host)
+        is_configured = any(entry.covers(destination) for entry in self.configured)
+        return bool(is_literal or is_configured) and self.is_named(destination)
+
+    def is_closed(self, destination: Destination) -> bool:
         """Return whether a destination is the store, or a server's port for the user. No entry opens those."""
-        closed = self.server.closed if self.server else ()
-        return destination in closed or (is_on_machine and (LOCALHOST, destination.port) in closed)
+        return self.server is not None and destination in self.server.closed
