@@ -43,4 +43,5 @@ def allow(entries: tuple[str, ...], json: bool) -> None:
         output.print_json({"allowed": saved, "checkout": str(checkout.main)})
         return
     output.print_text(f"all tasks and checks in {checkout.main} can now reach {', '.join(saved)}")
+    output.print_note("a task that has failed without it runs again after: claudebench task retry ID")
     output.print_note(f"to undo this, edit sandbox_hosts in {projects_file()}")

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.worktrees import Worktrees
 
 STRICT_LIST = "With --issues, strangers' text reaches the agents, so the sandbox reaches only listed hosts."
+SHARED_SERVICE = "Every task and check could change its data, also with a migration that never lands."
 OWN_SERVER = (
     "All tasks would share that service. If it is your own copy of this project, answer no: "
     "the check would test that copy instead of the change."
@@ -52,7 +53,7 @@ class NetworkChoice:
             fact = f"{variable} names {entry}, which the sandbox does not reach."
             if not self._dialogue.is_interactive:
                 self._dialogue.show(f"{fact} To share it with all tasks, type: {_allow_command([entry])}")
-            elif self._dialogue.confirm(f"{fact} Open it? All tasks then share that service."):
+            elif self._dialogue.confirm(f"{fact} {SHARED_SERVICE} Open it?"):
                 allow_hosts(self._main_checkout, [entry])
             else:
                 self._declined_ports.put(entry, True)

@@ -30,7 +30,12 @@ if TYPE_CHECKING:
 
 SANDBOX_OFF = "sandbox off: programs run with all your files and rights"
 HOW_TO_LEAVE = "to work without the sandbox, with all your files and rights, type: claudebench work --no-sandbox"
-LEAVE = "Continue without the sandbox? Agents, and what they have written, then run with all your files and rights."
+WITHOUT_SANDBOX = (
+    "Without the sandbox, agents and what they have written run with all your files and rights, and reach every host. "
+    "They share your ports, so a check can test your development server instead of the change. "
+    "A yes is saved until you pass --sandbox."
+)
+LEAVE = "Continue without the sandbox?"
 
 
 def choose_sandbox(
@@ -82,6 +87,7 @@ def leave_sandbox(main_checkout: Path, dialogue: ProjectDialogue, problem: str) 
 
 def offer_to_leave(main_checkout: Path, dialogue: ProjectDialogue) -> None:
     """Ask whether to switch the sandbox off, and save a yes. A no raises `SettingsError`."""
+    dialogue.show(WITHOUT_SANDBOX)
     if not dialogue.confirm(LEAVE, default=False):
         raise SettingsError("the sandbox stays on. Remove the cause, and start again")
     remember_sandbox(main_checkout, is_on=False)

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from claudebench.base.machine.project import SandboxNetwork
 from claudebench.errors import SettingsError
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import quote_output
+from claudebench.work.programs.sandbox.policy import SANDBOX_RULES
 from claudebench.work.runner.project.commands import ProjectCommands
 from claudebench.work.runner.project.sandbox_choice import describe_sandbox, may_offer_to_leave, offer_to_leave
 from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, find_clues, write_advice
@@ -37,18 +39,18 @@ class SandboxDiagnosis:
         self._checkout = repository.checkout
         self._repository = repository
         self._dialogue = dialogue
-        self._passes = LocalNotes(repository.state_dir / "sandbox-passes", bool)  # by the digest of the commands
+        self._passes = LocalNotes(repository.state_dir / "sandbox-passes", bool)  # by `_identify_trial`
         self.suspects_sandbox = False  # whether it may have caused the failure that was examined last
         self.has_clue = False  # whether, in addition, that failure names something that the sandbox withholds
 
     def record_pass(self, project: Project) -> None:
         """Remember that a project's commands work in its sandbox, if it has one."""
         if self.is_unproven(project):
-            self._passes.put(ProjectCommands.of(project).digest, True)
+            self._passes.put(_identify_trial(project), True)
 
     def is_unproven(self, project: Project) -> bool:
         """Return whether a project has a sandbox in which its commands have never passed."""
-        return bool(project.sandbox) and not self._passes.get(ProjectCommands.of(project).digest)
+        return bool(project.sandbox) and not self._passes.get(_identify_trial(project))
 
     async def examine(self, worktrees: Worktrees, target: str, failure: CheckResult, *, is_trial: bool) -> bool:
         """Report whether the sandbox has caused a failure on `target`. Return whether the user has switched it off.
@@ -117,3 +119,9 @@ class SandboxDiagnosis:
         checker = open_repository(Worktrees(self._checkout, project)).checker
         result = await checker.find_result(target)
         return bool(result and not result.has_failed)
+
+
+def _identify_trial(project: Project) -> str:
+    """Return what a pass proves. Commands that pass with every public host can still fail under the strict list."""
+    is_strict = project.sandbox_network is SandboxNetwork.LISTED
+    return ascii((ProjectCommands.of(project).digest, SANDBOX_RULES, is_strict))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.agents.repository.check_commands.detection import find_omitted_linters, propose
+from claudebench.base.machine.project import SandboxNetwork
 from claudebench.errors import SettingsError
 from claudebench.work.commit_message import CONTROL_CHARACTER
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
@@ -157,7 +158,9 @@ class CommandSearch:
                 if log.tell() < LOG_BYTES_MAX:
                     log.write(output)
 
-            return await worktrees.run_trial(self.commit, write, from_scratch=self._network.lists_hosts)
+            # With installed packages, a trial would not show which hosts a task's setup needs.
+            from_scratch = self._network.lists_hosts or self.project.sandbox_network is SandboxNetwork.LISTED
+            return await worktrees.run_trial(self.commit, write, from_scratch=from_scratch)
 
     async def _try_guess(self, setup: str | None) -> CommandTrial | None:
         directory = self.project.directory

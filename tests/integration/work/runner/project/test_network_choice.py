@@ -61,8 +61,9 @@ async def port(user: ScriptedUser, monkeypatch: pytest.MonkeyPatch) -> AsyncIter
 @pytest.fixture
 def registry(port: int, monkeypatch: pytest.MonkeyPatch) -> str:
     """Return the entry of a service that counts as a public host."""
-    monkeypatch.setattr(outbound, "_ask_resolver", lambda _name: [ip_address("127.0.0.1")])
+    monkeypatch.setattr(outbound, "resolve_host", lambda _name: [ip_address("127.0.0.1")])
     monkeypatch.setattr(outbound, "_is_loopback", lambda _address: False)
+    monkeypatch.setattr(rules, "is_own_address", lambda _address: False)
     for module in (rules, outbound):
         monkeypatch.setattr(module, "is_private", lambda _address: False)
     return f"packages.example.com:{port}"
@@ -122,6 +123,16 @@ async def test_a_list_without_entries_is_filled(user: ScriptedUser, backlog: Bac
     choice = await user.start("y", "y", setup=setup, check="test -e ~/package")
     assert choice.trial
     assert not choice.trial.result.has_failed
+
+
+async def test_a_new_list_gets_a_trial(user: ScriptedUser, backlog: Backlog, registry: str) -> None:
+    """Commands that have passed with every public host, and have filled the cache, are tried again under the list."""
+    earlier = await user.start(setup=download_once(registry), check="true")
+    assert earlier.trial
+    earlier.save(earlier.trial.result)
+    remember_sandbox_network(backlog.shop, SandboxNetwork.LISTED)
+    await user.start("y", "y")
+    assert registry in load_sandbox_settings(backlog.shop).sandbox_hosts
 
 
 async def test_a_refused_port_is_not_opened_by_enter(user: ScriptedUser, backlog: Backlog, port: int) -> None:
