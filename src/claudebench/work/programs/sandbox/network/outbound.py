@@ -95,7 +95,7 @@ class OutboundConnector:
                 if rules.server.socket_path:
                     return await _connect_to_listener(rules.server.socket_path)
                 return await _connect_directly(await self._look_up(destination.host) or (), destination.port)
-            if rules.is_strict and not rules.is_listed(destination):
+            if rules.is_strict and not rules.is_listed(destination) and destination not in rules.own_services:
                 raise DestinationRefused(destination, RefusalCause.NOT_LISTED)
             addresses = await self._look_up(destination.host) or ()
             if await self._is_proxy(destination, addresses):  # it would open any further connection
