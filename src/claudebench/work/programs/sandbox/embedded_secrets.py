@@ -71,8 +71,8 @@ def copy_without_proxy_login(system_settings: Path = Path("/etc")) -> Iterator[S
     for pattern in PROXY_FILES:
         for path in map(Path, _find(system_settings, pattern)):
             original = read_settings_file(path) or ""
-            is_visible = bool(original) and path.stat().st_mode & stat.S_IROTH
-            if is_visible and (text := remove_proxy_logins(original)) != original:
+            text = remove_proxy_logins(original)
+            if text != original and path.stat().st_mode & stat.S_IROTH:  # any other file is hidden
                 yield SettingsCopy(path, text)
 
 
