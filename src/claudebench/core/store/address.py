@@ -122,7 +122,7 @@ class StoreAddress:
         return replace(self, host=host, port=port, kind="plain", seeds=(), service="")
 
     def list_tcp_addresses(self) -> list[tuple[str, int]]:
-        """Return the hosts and ports in the URL, and those of the primaries that connections have found."""
+        """Return the URL's hosts and ports, and the address of each primary that a connection has found."""
         if self.socket:
             return []
         return [(self.host, self.port), *self.seeds, *self.nodes]

@@ -131,7 +131,7 @@ def _adapt_config(config: Json, providers: dict[str, Json]) -> str:
         "cli_auth_credentials_store": "file",
     }
     if not config.get("plugins"):
-        # Each run would fetch the catalogue from GitHub. To hide that refusal would also hide those of its commands.
+        # Each run would fetch the catalogue from GitHub. Hiding that refusal would hide every refusal of GitHub.
         adapted["features"] = section(config, "features") | {"plugins": False}
     adapted.pop("otel", None)  # its headers can have the key of a monitoring service
     return tomlkit.dumps(adapted)

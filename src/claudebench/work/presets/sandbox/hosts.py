@@ -1,4 +1,4 @@
-"""The addresses of models and logins that several agents share, as entries like those of `sandbox_hosts`.
+"""The addresses of models and logins that several agents share, written as in `sandbox_hosts`.
 
 No entry is a wildcard, because a cloud's domain also has storage that accepts anybody's uploads.
 """
@@ -54,7 +54,7 @@ def list_url_hosts(urls: Iterable[object]) -> list[str]:
 
 
 def list_bedrock_hosts(environment: Mapping[str, str], regions: Iterable[str] = ()) -> list[str]:
-    """Return the hosts of Bedrock and of AWS's logins, in these regions and in those of the user's AWS settings."""
+    """Return the Bedrock and AWS login hosts for `regions`, and for each region in the user's AWS settings."""
     config = Path(environment.get("AWS_CONFIG_FILE") or Path.home() / ".aws/config")
     all_regions = {
         AWS_DEFAULT_REGION,
@@ -68,7 +68,7 @@ def list_bedrock_hosts(environment: Mapping[str, str], regions: Iterable[str] = 
 
 
 def list_vertex_hosts(environment: Mapping[str, str], regions: Iterable[str] = ()) -> list[str]:
-    """Return the hosts of Vertex AI and of Google Cloud's logins, in these regions and in those of the variables."""
+    """Return the Vertex AI and Google Cloud login hosts for `regions`, and for each region that a variable names."""
     named_regions = select_variables([VERTEX_REGION_VARIABLES], environment).values()
     all_regions = {*VERTEX_DEFAULT_REGIONS, *regions, *named_regions}
     return [*VERTEX_HOSTS, *(f"{region}-aiplatform.googleapis.com" for region in sorted(all_regions))]
