@@ -93,6 +93,7 @@ class ProgressKind(Enum):
     REPAIR = auto()
     CHECKING = auto()  # a check begins in the worktree `slot`
     PARALLEL_CHECKS = auto()
+    REWRITTEN = auto()  # the check rewrites tracked files even on the target
     PAUSED = auto()
     RESUMED = auto()
     BUDGET = auto()
@@ -183,6 +184,7 @@ LABELS = {
     ProgressKind.REPAIR: "repair",
     ProgressKind.CHECKING: "checking",
     ProgressKind.PARALLEL_CHECKS: "parallel checks",
+    ProgressKind.REWRITTEN: "rewritten",
     ProgressKind.PAUSED: "paused",
     ProgressKind.RESUMED: "resumed",
     ProgressKind.BUDGET: "budget",

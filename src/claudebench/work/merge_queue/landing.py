@@ -106,7 +106,8 @@ class LandingSeries(Series):
 
     def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:
         """Return the tip of the series."""
-        return CheckRequest(view.tips.landed or view.tips.target, f"the landed work without {task_id}", is_base=True)
+        tip = view.tips.landed or view.tips.target
+        return CheckRequest(tip, f"the landed work without {task_id}", is_base=True, is_target=tip == view.tips.target)
 
     async def handle_failed_base(self, view: SeriesView) -> None:
         """Rebuild the series, which evicts the change that fails now, or finds that the target fails."""
@@ -126,7 +127,7 @@ class LandingSeries(Series):
         commits = await self._repository.replayer.write(view.tips.target, plan.steps)
         top = top_of(view.tips.target, commits)
         if await self.checks.needs_first_check(top, trial):
-            await self.checks.decide_again(CheckRequest(top, self.planner.describe(view, commits)))
+            await self.checks.decide_again(self.planner.request_check(view, commits))
         return await self.rebuild()
 
     async def foresee_drop(self, view: SeriesView, change_ids: Collection[str]) -> list[ChangeRemoval]:

@@ -105,7 +105,7 @@ class RebuildPlanner:
         """Plan the series, write its commits, and check the last one. The check may have failed."""
         plan = await self.plan(view, without)
         commits = await self._replayer.write(view.tips.target, plan.steps)
-        check = await self._checks.decide(self._request_check(view, commits))
+        check = await self._checks.decide(self.request_check(view, commits))
         return CheckedSeries(commits, check, plan.removals)
 
     async def build_passing(self, view: SeriesView, without: Iterable[ChangeRemoval] = ()) -> CheckedSeries:
@@ -121,7 +121,7 @@ class RebuildPlanner:
                 plan = await self.plan(view, removals)
                 commits = await self._replayer.write(view.tips.target, plan.steps)
                 check = await decide_with_target(
-                    self._repository, self._checks, self._request_check(view, commits), view.tips.target
+                    self._repository, self._checks, self.request_check(view, commits), view.tips.target
                 )
                 if not check.has_failed:
                     return CheckedSeries(commits, check, plan.removals)
@@ -138,8 +138,9 @@ class RebuildPlanner:
         names = [change.name for change in view.group(commits).values()]
         return f"{self._target_name} with {list_names(names)}" if names else self._target_name
 
-    def _request_check(self, view: SeriesView, commits: list[SeriesCommit]) -> CheckRequest:
-        return CheckRequest(top_of(view.tips.target, commits), self.describe(view, commits))
+    def request_check(self, view: SeriesView, commits: list[SeriesCommit]) -> CheckRequest:
+        """Return the request to check the target with these commits on top. Not for a pull request's view."""
+        return CheckRequest(top_of(view.tips.target, commits), self.describe(view, commits), is_target=not commits)
 
     async def _find_first_failure(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:
         """Return a commit that fails while its parent passes. The last one is known to fail, and their base to pass.
@@ -153,7 +154,7 @@ class RebuildPlanner:
 
         async def check_prefix(count: int) -> None:
             # An earlier pass may be outdated, and would put the blame on a later change.
-            result = await self._checks.decide_again(self._request_check(view, commits[:count]))
+            result = await self._checks.decide_again(self.request_check(view, commits[:count]))
             if result.has_failed:
                 failed_counts.add(count)
 
@@ -164,6 +165,11 @@ class RebuildPlanner:
             failing_count = min(failed_counts)
             passing_count = max(count for count in [passing_count, *counts] if count < failing_count)
         return commits[failing_count - 1]
+
+
+def request_target_check(repository: Repository, target: str) -> CheckRequest:
+    """Return the request to check the target alone. `target` is its tip."""
+    return CheckRequest(target, repository.target_name, is_base=True, is_target=True)
 
 
 async def decide_with_target(
@@ -181,7 +187,7 @@ async def decide_with_target(
 
     async def check_target() -> None:
         if result.has_failed:
-            await checks.decide_again(CheckRequest(target, repository.target_name, is_base=True), since_s=failed_at_s)
+            await checks.decide_again(request_target_check(repository, target), since_s=failed_at_s)
 
     await repository.checker.side_by_side(try_again, check_target)
     # No check runs here, unless the target has shown that the two may have disturbed each other.
@@ -194,7 +200,7 @@ async def require_passing_target(
     """Return the check's pass on the target alone, or raise `TargetFails`."""
     name = repository.target_name
     decide = checks.decide if trusts_earlier_pass else checks.decide_again
-    result = await decide(CheckRequest(target, name, is_base=True))
+    result = await decide(request_target_check(repository, target))
     if result.has_failed:
         step = "check" if result.command == checks.command else "setup"
         raise TargetFails(

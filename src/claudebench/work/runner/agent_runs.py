@@ -299,7 +299,9 @@ def _undo_run(worktree: Worktree, previous: RoundState) -> None:
 def _describe_next_steps(attempt: CodingAttempt) -> str:
     """Return the prompt's rule about what happens to the finished work."""
     checker = attempt.repository.checker
-    check = describe_check(checker.command, checker.usual_s, is_exclusive=checker.is_exclusive)
+    check = describe_check(
+        checker.command, checker.usual_s, is_exclusive=checker.is_exclusive, rewritten=checker.rewritten.read()
+    )
     return f"{check}\n{IN_PULL_REQUEST}" if is_pull_series(attempt.change.series) else check
 
 

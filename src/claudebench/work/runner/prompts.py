@@ -15,9 +15,10 @@ from claudebench.agents.protocol.instructions import (
 from claudebench.client.worker.job import to_utf8
 from claudebench.work.model import NO_FEEDBACK, RoundState
 from claudebench.work.runner.feedback import NAMES_MAX, as_item, format_comments, format_failures, show_commits
+from claudebench.work.worktrees.tracked_files import name_files
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from claudebench.client.generated.types import Task, TaskComment
     from claudebench.client.records.change import ChangeRecord
@@ -41,13 +42,16 @@ needed. If the project has a pull request template, do what it asks of a change,
 REPLY = """\
 Its `reply` is posted on the pull request. Answer the maintainers briefly there: their questions, and why you did not \
 do something that they asked for. Leave it out if the change says it all."""
-WITH_CHECK = "`{}` must pass. Run it yourself in the top directory. Do not delete or skip tests to make it pass."
+WITH_CHECK = """\
+`{}` must pass with CI=true. Run it yourself in the top directory. Do not delete or skip tests to make it pass."""
 WITH_SLOW_CHECK = """\
-`{}` must pass. It is slow, so run only the tests that your change affects. Do not delete or skip tests to make it \
-pass."""
+`{}` must pass with CI=true. It is slow, so run only the tests that your change affects. Do not delete or skip tests \
+to make it pass."""
 WITH_EXCLUSIVE_CHECK = """\
-`{}` must pass. Do not run it: its runs break each other, for example through a shared test database. It runs after \
-you finish, and you get any failure. Run only tests that share nothing. Do not delete or skip tests to make it pass."""
+`{}` must pass with CI=true. Do not run it: its runs break each other, for example through a shared test database. It \
+runs after you finish, and you get any failure. Run only tests that share nothing. Do not delete or skip tests to make \
+it pass."""
+RESTORE_FILES = "The check rewrites {}: restore what it rewrote before you finish, unless your task changes that file."
 WITHOUT_CHECK = "No check runs on your change, so test it yourself."
 SCRATCH_FILES = "Put scratch files in {}."
 IN_SANDBOX = """\
@@ -81,13 +85,18 @@ class TaskBriefing(NamedTuple):
     is_interrupted: bool = False  # an agent has begun this round, and could not finish it
 
 
-def describe_check(command: str, usual_s: float, *, is_exclusive: bool = False) -> str:
-    """Return the rule about the check for `write_prompt`. `usual_s` is how long the check takes."""
+def describe_check(command: str, usual_s: float, *, is_exclusive: bool = False, rewritten: Collection[str] = ()) -> str:
+    """Return the rule about the check for `write_prompt`. `usual_s` is how long the check takes.
+
+    `rewritten` are the files that it rewrites even on the target. Timestamps in them would make all tasks conflict.
+    """
     if not command:
         return WITHOUT_CHECK
     if is_exclusive:
-        return WITH_EXCLUSIVE_CHECK.format(command)
-    return (WITH_SLOW_CHECK if usual_s >= SLOW_CHECK_S else WITH_CHECK).format(command)
+        rule = WITH_EXCLUSIVE_CHECK.format(command)
+    else:
+        rule = (WITH_SLOW_CHECK if usual_s >= SLOW_CHECK_S else WITH_CHECK).format(command)
+    return f"{rule} {RESTORE_FILES.format(name_files(rewritten))}" if rewritten else rule
 
 
 def write_prompt(

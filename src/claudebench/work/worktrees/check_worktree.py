@@ -12,7 +12,8 @@ from claudebench.work.git.command import GitError
 from claudebench.work.worktrees.build_caches import BuildCaches
 from claudebench.work.worktrees.check import CheckAborted, SetupFailed
 from claudebench.work.worktrees.check_output import record_check_output
-from claudebench.work.worktrees.tracked_files import TrackedFiles
+from claudebench.work.worktrees.directory import select_manifests
+from claudebench.work.worktrees.tracked_files import RewrittenFiles, TrackedFiles
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.check_progress import CheckProgress
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
+CHECK_VARIABLES = {"CI": "true"}  # not for agents: Claude Code logs in differently under CI
 CHECK_CHANGED_FILES = (
     "the check changed {names}, so it did not test the commit. Run it and include its edits in the change, "
     "or choose a --check that changes no tracked file"
@@ -38,11 +40,12 @@ async def check_commit(
     abort_on: Collection[asyncio.Future[Any]] = (),
     *,
     start_line: asyncio.Barrier | None = None,
+    is_target: bool = False,
 ) -> CheckResult:
     """Bring a check worktree to a commit, set it up if necessary, and run the check.
 
-    A setup or check that changes a tracked file has failed. Checks with the same `start_line` start together, however
-    long their setups take.
+    A setup or check that changes a tracked file has failed, except for the `RewrittenFiles`. A pass with `is_target`
+    replaces that list. Checks with the same `start_line` start together, however long their setups take.
 
     Raises:
         CheckAborted: a future of `abort_on` was done before the check had ended. Only the check's command is aborted:
@@ -75,17 +78,7 @@ async def check_commit(
     files.save(is_interrupted=True)
     result = await _run_unless_aborted(files, progress.begin("check", on_output), abort_on)
     await caches.end_check(result, was_interrupted=was_interrupted)
-    differences = await tracked.compare()
-    changed = [file.path for file in differences if file.is_modified]
-    if changed:
-        files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have
-    if not result:
-        raise CheckAborted
-    if changed:
-        return result if result.has_failed else await tracked.fail(result, changed, CHECK_CHANGED_FILES)
-    if not result.has_failed:
-        await record_check_output(files, [file.path for file in differences])
-    return result
+    return await _judge(files, tracked, result, is_target=is_target)
 
 
 async def try_setup(files: WorktreeDirectory, commit: str, on_output: Callable[[bytes], None]) -> CheckResult:
@@ -97,6 +90,31 @@ async def try_setup(files: WorktreeDirectory, commit: str, on_output: Callable[[
     except SetupFailed as error:
         return error.result
     return CheckResult("unchecked")
+
+
+async def _judge(
+    files: WorktreeDirectory, tracked: TrackedFiles, result: CheckResult | None, *, is_target: bool
+) -> CheckResult:
+    """Return a check's result in view of the files that it has changed. `result` is None if it was aborted."""
+    differences = await tracked.compare()
+    changed = [file.path for file in differences if file.is_modified]
+    rewritten = RewrittenFiles(files.checkout, files.project)
+    if is_target and result and not result.has_failed:
+        rewritten.replace(changed)
+        unexpected = []
+    else:
+        unexpected = sorted(set(changed) - rewritten.read())
+    has_changed_submodule = any(file.is_submodule for file in differences)
+    if unexpected or has_changed_submodule or select_manifests(changed, files.project):
+        files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have
+    if not result:
+        raise CheckAborted
+    if result.has_failed:
+        return result
+    if unexpected:
+        return await tracked.fail(result, unexpected, CHECK_CHANGED_FILES)
+    await record_check_output(files, [file.path for file in differences if file.is_untracked])
+    return result
 
 
 async def _wait_at(start_line: asyncio.Barrier | None) -> None:
@@ -111,7 +129,7 @@ async def _run_unless_aborted(
     """Run the check's command. If it is aborted, return None once all its processes have ended."""
     if any(future.done() for future in abort_on):
         return None
-    running = asyncio.create_task(files.run(files.project.check, on_output))
+    running = asyncio.create_task(files.run(files.project.check, on_output, CHECK_VARIABLES))
     try:
         await asyncio.wait([running, *abort_on], return_when=asyncio.FIRST_COMPLETED)
     finally:

@@ -69,6 +69,7 @@ GIT_SETTINGS = (
     "-c", "core.ignoreStat=false", "-c", "core.trustctime=true", "-c", "core.checkStat=default",
 )  # fmt: skip
 """With these, git writes all files, in parallel, and notices each change to them."""
+ID_NAME_LENGTH_MAX = 33  # with its digest, an id leaves room for a suffix within PostgreSQL's 63 characters
 SANDBOXED_GIT_TIMEOUT_S = 1_800  # a huge sparse file, or a server named in `.lfsconfig`, can keep git busy for ever
 
 
@@ -193,6 +194,14 @@ def plan_tools(checkout: Checkout, worktree: Path) -> WorktreeTools:
     return WorktreeTools(folder, environment, overlay)
 
 
+def identify_worktree(checkout: Checkout, worktree: Path) -> str:
+    """Return a name such as `shop_t_17_3fa9c1`, which is valid for a database and for a Compose project."""
+    words = re.findall(r"[a-z0-9]+", f"{checkout.main.name} {worktree.name}".lower())
+    name = "_".join(words)[-ID_NAME_LENGTH_MAX:].lstrip("_0123456789") or "worktree"
+    digest = hashlib.sha256(os.fsencode(worktree)).hexdigest()
+    return f"{name}_{digest[:6]}"
+
+
 def git_dir_of(checkout: Checkout, worktree: Path) -> Path:
     """Return the folder in which git keeps a worktree's index and HEAD."""
     return checkout.common_dir / "worktrees" / f"claudebench-{worktree.name}"
@@ -227,6 +236,9 @@ class WorktreeDirectory:
         self.git = Git(path, options, (lock,), timeout_s=timeout_s, checkout=checkout.top)
         self.tools_dir, self.environment, self._overlay = plan_tools(checkout, path)
         self.environment["PORT"] = str(record.port)
+        self.environment["WORKTREE_ID"] = identify_worktree(checkout, path)
+        # With the user's own value, a check's `docker compose down` would stop the user's containers.
+        self.environment["COMPOSE_PROJECT_NAME"] = self.environment["WORKTREE_ID"]
         self.sandbox: Sandbox | None = None
         if project.sandbox:
             self.sandbox = Sandbox(
@@ -428,13 +440,15 @@ class WorktreeDirectory:
         inputs = (SETUP_VERSION, project.setup, project.directory, tree_entries, stamps, self._overlay, *sandbox)
         return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
-    async def run(self, command: str, on_output: Callable[[bytes], None]) -> CheckResult:
-        """Run the setup or the check in the project's folder."""
+    async def run(
+        self, command: str, on_output: Callable[[bytes], None], variables: Mapping[str, str] | None = None
+    ) -> CheckResult:
+        """Run the setup or the check in the project's folder, with additional `variables`."""
         project = self.project
         if not self.has_folder(project.directory):
             problem = f"the project's folder {project.directory} is missing, or links out of the repository"
             return CheckResult("failed", command, output=f"[ClaudeBench: {problem}]")
-        environment = {**self.environment, "PWD": str(self.path / project.directory)}
+        environment = {**self.environment, **(variables or {}), "PWD": str(self.path / project.directory)}
         with self.protect_settings():
             return await self.run_shell(command, environment, project.timeout_s, on_output)
 

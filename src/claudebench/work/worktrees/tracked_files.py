@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -10,11 +11,16 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.base.machine.files import erase
+from claudebench.client.worker.job import to_utf8
 from claudebench.work.model import CHECK_BYTES_MAX, NAMES_SHOWN, fit, list_names
-from claudebench.work.worktrees.directory import MANIFESTS
+from claudebench.work.worktrees.directory import MANIFESTS, RECORDS
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from claudebench.base.machine.project import Project
     from claudebench.client.records.change import CheckResult
+    from claudebench.work.worktrees.checkout import Checkout
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
 DIFF_BYTES_SHOWN = 2_000
@@ -53,8 +59,7 @@ class TrackedFiles:
         paths = [f":(literal){path}" for path in changed[:NAMES_SHOWN]]
         options = ("--unified=1", "--ignore-submodules=dirty")
         diff = await self._files.git.run("diff-files", *options, "--", *paths, bytes_max=DIFF_BYTES_SHOWN)
-        names = fit(" ".join(list_names(changed).splitlines()), NAMES_BYTES_MAX)
-        output = f"{result.output}\n\n{diff}\n[ClaudeBench: {reason.format(names=names)}]".strip()
+        output = f"{result.output}\n\n{diff}\n[ClaudeBench: {reason.format(names=name_files(changed))}]".strip()
         return msgspec.structs.replace(result, state="failed", output=fit(output, CHECK_BYTES_MAX, keep_end=True))
 
     def _is_changed(self, file: ListedFile) -> bool:
@@ -68,3 +73,38 @@ class TrackedFiles:
         path = self._files.path / name
         is_file = os.path.isfile(path)  # noqa: PTH113 - pathlib raises for some links
         return is_file and path.lstat().st_mtime_ns > self._checked_out_ns and not MANIFESTS.search(name)
+
+
+class RewrittenFiles:
+    """The tracked files that the check rewrites even on the target, as a build that stamps a version does.
+
+    Such a rewrite is not the fault of a change, so it fails no check. All processes of a clone share the list. Other
+    commands have their own, so that trying them out changes nothing.
+    """
+
+    def __init__(self, checkout: Checkout, project: Project) -> None:
+        commands = (project.setup, project.check, project.directory, project.sandbox)
+        digest = hashlib.sha256(ascii(commands).encode()).hexdigest()
+        self._file = checkout.common_dir / RECORDS / f"rewritten-{digest[:16]}"
+
+    def read(self) -> frozenset[str]:
+        """Return the paths, relative to the top of the repository."""
+        try:
+            return frozenset(os.fsdecode(self._file.read_bytes()).split("\0"))
+        except FileNotFoundError:
+            return frozenset()
+
+    def replace(self, paths: Collection[str]) -> None:
+        """Replace the list atomically."""
+        if not paths:
+            self._file.unlink(missing_ok=True)
+            return
+        temporary = self._file.with_suffix(f".new-{os.getpid()}")
+        temporary.write_bytes(os.fsencode("\0".join(paths)))
+        temporary.replace(self._file)
+
+
+def name_files(paths: Collection[str]) -> str:
+    """Return the first few paths on one short line."""
+    names = to_utf8(list_names(sorted(paths)))
+    return fit(" ".join(names.splitlines()), NAMES_BYTES_MAX)

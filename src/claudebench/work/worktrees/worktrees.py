@@ -623,6 +623,7 @@ class Worktrees:
         abort_on: Collection[asyncio.Future[Any]] = (),
         slot: int = 1,
         start_line: asyncio.Barrier | None = None,
+        is_target: bool = False,
     ) -> CheckResult:
         """Run the check on a commit, as `check_commit` does, once the check worktree with the number `slot` is free.
 
@@ -633,12 +634,14 @@ class Worktrees:
             return CheckResult("unchecked")
         progress = self.check_progress if slot == 1 else CheckProgress()
         async with self.lock_check_worktree(slot) as files:
-            return await check_commit(files, commit, on_output, progress, abort_on, start_line=start_line)
+            return await check_commit(
+                files, commit, on_output, progress, abort_on, start_line=start_line, is_target=is_target
+            )
 
     async def run_trial(
         self, commit: str, on_output: Callable[[bytes], None] = lambda _: None, *, from_scratch: bool = False
     ) -> CheckResult:
-        """Do the same as `run_check`, but also run a setup that comes without a check.
+        """Do the same as `run_check` on the target's commit, but also run a setup that comes without a check.
 
         With `from_scratch`, a sandbox begins with an empty home and an empty cache, so it downloads everything.
         """
@@ -646,7 +649,7 @@ class Worktrees:
             return CheckResult("unchecked")
         async with self.scratch(commit) if from_scratch else self.lock_check_worktree() as files:
             if self.project.check:
-                return await check_commit(files, commit, on_output, self.check_progress)
+                return await check_commit(files, commit, on_output, self.check_progress, is_target=True)
             return await try_setup(files, commit, self.check_progress.begin("setup", on_output))
 
     @asynccontextmanager

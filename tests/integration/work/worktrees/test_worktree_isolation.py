@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from typing import TYPE_CHECKING
 from uuid import uuid4
 from venv import EnvBuilder
@@ -14,6 +15,7 @@ from tests.integration.work.worktrees.test_task_worktrees import act, changes, c
 
 from claudebench.base.machine.project import Project
 from claudebench.client.async_client import AsyncClient
+from claudebench.work.programs.sandbox.variables import drop_secrets
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -69,6 +71,33 @@ async def test_a_check_that_changes_a_tracked_file_fails(shop: Path, check: str,
     assert result.has_failed
     assert shown in diff
     assert "the check changed yarn.lock," in reason
+
+
+async def test_only_the_check_runs_with_ci(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The setup and the agent do not get `CI=true`."""
+    monkeypatch.delenv("CI", raising=False)
+    worktrees = await open_project(shop, check="echo $CI", setup='test -z "$CI"')
+    assert (await check_main(worktrees)).output == "true"
+    async with check_out(worktrees) as worktree:
+        assert "CI" not in worktree.environment
+
+
+@pytest.mark.parametrize("folder", ["shop", "2048", "Über-Shop.v2 " + "x7Kq9Zp2Lm" * 5])
+async def test_each_worktree_has_an_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str) -> None:
+    """It is stable, unique and a valid database name. It replaces the user's Compose project, also in a sandbox."""
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "mine")
+    ids = []
+    for parent in ("one", "two"):
+        (tmp_path / parent).mkdir()
+        worktrees = await open_project(scratch_repository(tmp_path / parent / folder, {"a": ""}), "echo $WORKTREE_ID")
+        ids.append((await check_main(worktrees)).output)
+        assert (await check_main(worktrees)).output == ids[-1]
+        async with check_out(worktrees) as worktree:
+            variables = drop_secrets(worktree.environment, kept=())
+        assert variables["COMPOSE_PROJECT_NAME"] == variables["WORKTREE_ID"]
+        ids.append(variables["WORKTREE_ID"])
+    assert len(set(ids)) == len(ids)
+    assert all(re.fullmatch(r"[a-z][a-z0-9_]{,39}", name) for name in ids)
 
 
 async def test_unchanged_content_passes(shop: Path) -> None:

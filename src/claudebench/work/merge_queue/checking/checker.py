@@ -30,6 +30,7 @@ from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
 from claudebench.work.programs.sandbox.policy import SANDBOX_RULES
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.worktrees.check import CheckAborted
+from claudebench.work.worktrees.tracked_files import RewrittenFiles, name_files
 
 if TYPE_CHECKING:
     from asyncio import Future
@@ -40,9 +41,10 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.worktrees import Worktrees
 
 T = TypeVar("T")
-RULES_VERSION = 2  # raise it when a pass must meet a new condition, so that earlier passes no longer count
+RULES_VERSION = 3  # raise it when a pass must meet a new condition, so that earlier passes no longer count
 SANDBOX_SWITCHED_ON = "The sandbox was switched on after this `work` or `review` had started. Start it again."
 WAITS_FOR_AGENTS = "a failed check is repeated when the running agents have ended, because they may have disturbed it"
+REWRITES_FILES = "the check rewrites {} even on the target, so that fails no change. Its edits do not land"
 TRIAL = "files that have passed, to try two checks at once"
 QUICK_CHECK_S = 20  # a worker that starts repeats a quicker check, however recently it has passed
 RECENT_PASS_S = 3_600
@@ -58,6 +60,7 @@ class CheckRequest(NamedTuple):
         abort_on: once one of these is done, the run raises `CheckAborted`, and no result is kept.
         may_wait: whether other checks go first.
         is_base: whether it has no new work. Its failure stops the whole queue, so it counts only if it happens alone.
+        is_target: whether it is the target's own commit. Only its check may add to the `RewrittenFiles`.
     """
 
     commit: str
@@ -65,6 +68,7 @@ class CheckRequest(NamedTuple):
     abort_on: Collection[Future[Any]] = ()
     may_wait: bool = False
     is_base: bool = False
+    is_target: bool = False
 
     def raise_if_aborted(self) -> None:
         """Raise `CheckAborted` if nobody needs the result any more."""
@@ -78,11 +82,13 @@ class CheckRun(NamedTuple):
     Args:
         was_alone: whether no agent and no other check ran.
         running: how many checks ran on average, including this one.
+        rewritten: the `RewrittenFiles` when it began.
     """
 
     result: CheckResult
     was_alone: bool = True
     running: float = 1
+    rewritten: frozenset[str] = frozenset()
 
 
 class RecentPass(NamedTuple):
@@ -120,6 +126,8 @@ class TreeChecker:
         self._failed_in_overlap: set[str] = set()  # digests, since the last trial
         self._is_trial_in_doubt = False
         self._is_wait_reported = False
+        self._reported_files: frozenset[str] = frozenset()
+        self.rewritten = RewrittenFiles(worktrees.checkout, worktrees.project)
         self.limits = CheckLimits(state_dir, worktrees.project)
         self.agents = AgentGate(state_dir)
         self.on_pass = on_pass
@@ -195,6 +203,10 @@ class TreeChecker:
         self._is_trial_in_doubt |= digest in self._failed_in_overlap
         self._recent_passes.append(RecentPass(commit, digest, monotonic()))
         self.limits.save_passing_commit(commit)
+        rewritten = self.rewritten.read()
+        if not rewritten <= self._reported_files:
+            self._reported_files = rewritten
+            self._emit(ProgressEvent(ProgressKind.REWRITTEN, REWRITES_FILES.format(name_files(rewritten))))
 
     # Runs
 
@@ -228,10 +240,11 @@ class TreeChecker:
         began_s = loop.time()
         busy_before_s = self._slots.read_busy_s()
         mark = self._read_solitude_mark()
+        rewritten = self.rewritten.read()
         self._emit(ProgressEvent(ProgressKind.CHECKING, request.description, slot=slot))
         try:
             result = await self._worktrees.run_check(
-                request.commit, abort_on=request.abort_on, slot=slot, start_line=start_line
+                request.commit, abort_on=request.abort_on, slot=slot, start_line=start_line, is_target=request.is_target
             )
         except SandboxNotStarted as error:
             raise MergeQueuePaused(f"The check did not run, because {error}") from None
@@ -240,7 +253,7 @@ class TreeChecker:
         busy_s = self._slots.read_busy_s() - busy_before_s
         seconds = loop.time() - began_s
         was_alone = mark is not None and mark == self._read_solitude_mark()
-        return CheckRun(result, was_alone, running=busy_s / seconds if seconds else 1)
+        return CheckRun(result, was_alone, running=busy_s / seconds if seconds else 1, rewritten=rewritten)
 
     def _read_solitude_mark(self) -> tuple[bytes, int] | None:
         """Return None while an agent or a second check runs, and otherwise a value that changes when one starts."""

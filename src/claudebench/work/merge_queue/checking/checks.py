@@ -113,14 +113,19 @@ class SeriesChecks:
         digest = await self._checker.digest(commit)
         if run.result.has_failed:
             self._failures.setdefault(digest, []).append(run)
-        elif failures := self._failures.pop(digest, None):
+        elif failures := self._select_valid(self._failures.pop(digest, [])):
             output = fit(failures[-1].result.output, FLAKY_BYTES_MAX, keep_end=True)
             run = run._replace(result=msgspec.structs.replace(run.result, flaky_output=output or "(no output)"))
         await self._checker.save(commit, run)
         return run.result
 
     async def _list_failures(self, commit: str) -> list[CheckRun]:
-        return list(self._failures.get(await self._checker.digest(commit), []))
+        return self._select_valid(self._failures.get(await self._checker.digest(commit), []))
+
+    def _select_valid(self, failures: list[CheckRun]) -> list[CheckRun]:
+        """Omit the failures from before the target was found to rewrite another file, which may have caused them."""
+        rewritten = self._checker.rewritten.read()
+        return [failure for failure in failures if rewritten <= failure.rewritten]
 
     async def _try_after(self, failures: list[CheckRun], request: CheckRequest, *, is_alone: bool) -> CheckResult:
         """Return the try that follows these failures. Another caller may have run it meanwhile."""

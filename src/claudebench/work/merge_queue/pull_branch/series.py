@@ -15,10 +15,9 @@ import msgspec
 from claudebench.client.records.change import ChangeState, CheckResult
 from claudebench.client.records.pull_request import PullRequestRecord, branch_of
 from claudebench.errors import Stale
-from claudebench.work.merge_queue.checking.checker import CheckRequest
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.merged import find_merged
-from claudebench.work.merge_queue.plan import require_passing_target
+from claudebench.work.merge_queue.plan import request_target_check, require_passing_target
 from claudebench.work.merge_queue.pull_branch.history import BranchHistory, TrialMerge
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
@@ -32,6 +31,7 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.records.change import ChangeOutcome, ChangeRecord
+    from claudebench.work.merge_queue.checking.checker import CheckRequest
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.repository import Repository
@@ -171,7 +171,7 @@ class PullSeries(Series):
     def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:  # noqa: ARG002
         """Return the target alone. A revision must also repair the rest of its branch."""
         assert isinstance(view, PullBranchView)
-        return CheckRequest(view.trial.target, self._repository.target_name, is_base=True)
+        return request_target_check(self._repository, view.trial.target)
 
     async def handle_failed_base(self, view: SeriesView) -> None:
         """Raise `TargetFails`, unless the target has been repaired since."""

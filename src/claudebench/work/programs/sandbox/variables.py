@@ -32,6 +32,7 @@ FURTHER_SECRET_NAMES = re.compile(
 )
 PUBLIC_NAMES = re.compile(
     rf"PWD|OLDPWD|LS_COLORS|COREPACK_INTEGRITY_KEYS|GIT_CONFIG_KEY_\d+|CLAUDEBENCH_WORKSPACE|(\w+_)?(?i:{PUBLIC_KEY})"
+    r"|WORKTREE_ID|COMPOSE_PROJECT_NAME"
 )
 SWITCH = re.compile(r"|\d{1,2}|true|false|yes|no|on|off", re.IGNORECASE)
 PATH_LIST = re.compile(r":?/[^\s=]*")
