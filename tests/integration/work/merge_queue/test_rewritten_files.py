@@ -62,7 +62,7 @@ async def test_the_list_follows_the_target(shop: Shop) -> None:
     await shop.merge()
     commit_files(shop.path, {"build.sh": "true"})
     await shop.landing.rebuild()
-    assert await shop.submit_for_kinds(await shop.write("t-2", {"build.sh": STAMP})) == ["check failed"]
+    assert await shop.submit_for_kinds(await shop.write("t-2", {"build.sh": "echo >> b.txt"})) == ["check failed"]
 
 
 @pytest.mark.parametrize(("file", "setups"), [("version.txt", 1), ("yarn.lock", 2)])
