@@ -1,12 +1,18 @@
 """A repository's merge queue settings: the target branch, and the setup and check commands.
 
 The user's choices are in `projects.toml`, beside the user's settings, where the guard protects them from agents.
+A command with several lines is a script. It has a file of its own there, which the key `check_script` or `setup_script`
+names.
 """
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+import hashlib
+import re
+import shlex
+from contextlib import contextmanager, suppress
 from enum import StrEnum
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
@@ -21,7 +27,27 @@ from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, MutableMapping, Sequence
-    from pathlib import Path
+
+UNCONFIRMED = (
+    "an agent has derived the commands without a terminal, so they run only in the sandbox. "
+    "To confirm them, start `claudebench work` on a terminal"
+)
+
+
+class CommandRole(StrEnum):
+    """The two commands of a project. The value is the command's key in `projects.toml`."""
+
+    SETUP = "setup"
+    CHECK = "check"
+
+    @property
+    def script_key(self) -> str:
+        """The key in `projects.toml` that has the path of its script."""
+        return f"{self}_script"
+
+    def name_command(self, command: str) -> str:
+        """Return a command as messages name it. A script is named after its role, as in `check.sh`."""
+        return f"{self}.sh" if is_script(command) else command
 
 
 class SandboxNetwork(StrEnum):
@@ -59,14 +85,16 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
 
     Args:
         target: the branch for which the work is meant, such as `main`.
-        setup: the shell command that prepares a new worktree, or ''.
-        check: the shell command that a change must pass, or ''.
+        setup: the shell command or script that prepares a new worktree, or ''.
+        check: the shell command or script that a change must pass, or ''.
         directory: the monorepo folder in which both commands run, such as `backend`; '' for the top directory.
         remote: the Git remote on which workers of several machines share the landing branch, or ''.
         timeout_s: the time limit for the setup command, and separately for the check.
         parallel_checks: how many checks may run at once; 0 if a trial decides that.
         verified: whether the commands have passed, or the user chose to have no check.
         team_digest: identifies the commands in `claudebench.toml` that the user last confirmed or declined.
+        unconfirmed: whether an agent has derived the commands without a terminal. Until the user confirms them,
+            they run only in the sandbox.
     """
 
     target: str
@@ -78,6 +106,22 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
     parallel_checks: Annotated[int, msgspec.Meta(ge=0)] = 0
     verified: bool = False
     team_digest: str = ""
+    unconfirmed: bool = False
+
+    @property
+    def check_name(self) -> str:
+        """The check as messages and results name it."""
+        return CommandRole.CHECK.name_command(self.check)
+
+    @property
+    def setup_name(self) -> str:
+        """The setup as messages and results name it."""
+        return CommandRole.SETUP.name_command(self.setup)
+
+
+def is_script(command: str) -> bool:
+    """Return whether a command is a script, which ends at its first failing line."""
+    return "\n" in command
 
 
 def describe_missing_target(name: str) -> str:
@@ -104,11 +148,46 @@ def load_sandbox_settings(main_checkout: Path) -> SandboxSettings:
     try:
         table = tomli.loads(path.read_text(encoding="utf-8")).get(stored_path(str(main_checkout)), {})
         has_only_sandbox_keys = isinstance(table, dict) and all(key.startswith("sandbox") for key in table)
-        return msgspec.convert(table, SandboxSettings if has_only_sandbox_keys else Project)
+        if has_only_sandbox_keys:
+            return msgspec.convert(table, SandboxSettings)
+        return msgspec.convert(_with_scripts(table) if isinstance(table, dict) else table, Project)
     except (FileNotFoundError, NotADirectoryError):
         return SandboxSettings()
     except (OSError, ValueError) as error:
         raise SettingsError(f"{path} cannot be used: {error}. Correct the file") from None
+
+
+def find_script(main_checkout: Path, role: CommandRole) -> Path:
+    """Return the file in which a repository's command is saved if it is a script."""
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        tables = tomli.loads(projects_file().read_text(encoding="utf-8"))
+        return Path(tables[stored_path(str(main_checkout))][role.script_key]).expanduser()
+    return _default_script(main_checkout, role)
+
+
+def _default_script(main_checkout: Path, role: CommandRole) -> Path:
+    digest = hashlib.sha256(bytes(main_checkout)).hexdigest()[:6]
+    name = re.sub(r"[^\w.-]", "_", main_checkout.name, flags=re.ASCII)
+    return projects_file().with_name("scripts") / f"{name}-{digest}" / f"{role}.sh"
+
+
+def _with_scripts(table: dict[str, Any]) -> dict[str, Any]:
+    """Replace the paths of scripts with their text."""
+    for role in CommandRole:
+        if role.script_key in table:
+            if role in table:
+                raise ValueError(f"a project has both {role} and {role.script_key}")
+            table[role.value] = _read_script(str(table.pop(role.script_key)))
+    return table
+
+
+def _read_script(path: str) -> str:
+    """Return a script's text. Without one, return a command that fails, because '' would let work land unchecked."""
+    with suppress(OSError, ValueError, RuntimeError):
+        if text := Path(path).expanduser().read_text(encoding="utf-8").strip():
+            return text
+    problem = f"{path} is missing or empty. To choose the commands again, type: claudebench work --check ask"
+    return f"echo {shlex.quote(problem)}\nexit 1"
 
 
 def remember(main_checkout: Path, project: Project) -> None:
@@ -117,6 +196,25 @@ def remember(main_checkout: Path, project: Project) -> None:
         for key, value in msgspec.structs.asdict(project).items():
             if key not in SandboxSettings.__struct_fields__:
                 table[key] = value
+        for role in CommandRole:
+            _move_to_script(table, main_checkout, role)
+
+
+def _move_to_script(table: MutableMapping[str, Any], main_checkout: Path, role: CommandRole) -> None:
+    """If a table's command is a script, write it to a file, and keep only its path."""
+    command = str(table[role.value])
+    if not is_script(command):
+        table.pop(role.script_key, None)
+        return
+    del table[role.value]
+    if role.script_key in table and _read_script(table[role.script_key]) == command:  # it may be the user's own file
+        return
+    path = _default_script(main_checkout, role)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    temporary = path.with_suffix(".new")
+    temporary.write_text(f"{command}\n", encoding="utf-8")
+    temporary.replace(path)
+    table[role.script_key] = str(path)
 
 
 def remember_sandbox(main_checkout: Path, *, is_on: bool, by_default: bool = False) -> None:

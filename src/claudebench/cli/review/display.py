@@ -76,6 +76,8 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     if usage := describe_usage(overview.usage or {}):
         headline.append(usage)
     yield "file", " · ".join(headline) or "Nothing waits for review."
+    for note in overview.ci_notes:
+        yield "warning", output.format_cell(note)
     for reason in overview.pauses:
         yield "warning", f"paused: {_indent(reason).lstrip()}"
     if overview.unattended:

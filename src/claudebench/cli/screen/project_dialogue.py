@@ -13,7 +13,7 @@ import click
 from claudebench.base.secrets.redaction import mask_text
 from claudebench.cli import output
 from claudebench.cli.screen.check_timer import show_check_timer
-from claudebench.work.runner.project.dialogue import NextStep
+from claudebench.work.runner.project.dialogue import CommandsVerdict, NextStep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -42,6 +42,22 @@ class TerminalDialogue:
         termios.tcflush(sys.stdin, termios.TCIFLUSH)  # keys that were pressed earlier confirm nothing
         with _interruptible():
             return click.confirm(question, default=default, err=True)
+
+    def approve(self, question: str, *, is_yes_default: bool) -> CommandsVerdict:
+        termios.tcflush(sys.stdin, termios.TCIFLUSH)
+        default = "y" if is_yes_default else None
+        prompt = f"{question} [{'Y' if is_yes_default else 'y'}/n/edit]"
+        words = click.Choice(["y", "yes", "n", "no", "e", "edit"], case_sensitive=False)
+        with _interruptible():
+            answer = click.prompt(prompt, default, type=words, show_default=False, show_choices=False, err=True)
+        return CommandsVerdict(answer[0])
+
+    def edit(self, script: str) -> str:
+        try:
+            return click.edit(script, extension=".sh", require_save=False) or ""
+        except click.ClickException as error:
+            self.show(f"{error.message}. To choose an editor, set EDITOR.")
+            return script
 
     def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
         termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an impatient Enter must not start a paid run

@@ -26,6 +26,7 @@ LINE_COMMENTS_MAX = 100  # that wait for one revision
 LINE_COMMENT_TEXT_MAX = 4_000  # characters
 LINE_COMMENT_CODE_MAX = 500
 RANGE_CODE_MAX = 2_000  # of a comment on several lines
+NOT_COMPARED_SHOWN = 8
 ONLY_LINE_COMMENTS = "See the line comments."  # the reason of a rejection without an overall comment
 
 ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "12 hexadecimal digits"})]
@@ -98,10 +99,52 @@ class FailedRun(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit_
     log_file: Annotated[str, Meta(description="The path of the whole log, while a program runs")] = ""
 
 
+class CiOmission(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """A part of the project's CI that the check does not run. `has_tests` is also true if that is unknown."""
+
+    name: str
+    reason: str
+    has_tests: bool = False
+
+    def __str__(self) -> str:
+        """Return a text such as `e2e (needs a browser login)`."""
+        return f"{self.name} ({self.reason})"
+
+
+class CiCoverage(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """How a check differs from the project's CI. Both lists are empty if it runs all of CI, or if there is no CI.
+
+    Args:
+        left_out: what it does not run, with the tests first.
+        not_compared: the steps and the CI files of which nobody has stated whether it runs them.
+    """
+
+    left_out: list[CiOmission] = []
+    not_compared: list[str] = []
+
+    @property
+    def lacks_tests(self) -> bool:
+        """Whether the check leaves out tests."""
+        return any(omission.has_tests for omission in self.left_out)
+
+    def describe(self) -> str:
+        """Return both lists in one line, or '' if they are empty."""
+        parts = []
+        if self.left_out:
+            parts.append(f"left out of CI: {', '.join(map(str, self.left_out))}")
+        if self.not_compared:
+            names = self.not_compared[:NOT_COMPARED_SHOWN]
+            if rest := self.not_compared[NOT_COMPARED_SHOWN:]:
+                names.append(f"{len(rest)} more")
+            parts.append(f"not compared with CI: {', '.join(names)}")
+        return " · ".join(parts)
+
+
 class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """A run of the check.
 
     Args:
+        command: the command that ran, or the name of a script: `setup.sh` or `check.sh`.
         output: the end of what it printed. After a failure, earlier lines that look like failures precede it.
         timed_out: whether it was stopped at its time limit.
         flaky_output: if it passed only at the second try, the end of what the first try printed.
@@ -110,6 +153,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
         is_hook: whether a commit hook ran instead of the check. `command` is then the hook's title.
         log_id: after a failure, identifies the whole output in the clone where it ran.
+        ci: for a landed change, how the check differs from the project's CI.
     """
 
     state: Literal["passed", "failed", "unchecked"]
@@ -123,6 +167,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     has_tests: bool = False
     is_hook: bool = False
     log_id: str = ""
+    ci: CiCoverage | None = None
 
     def __post_init__(self) -> None:
         if self.command.startswith(old_sentences.HOOK_TITLES):
@@ -132,6 +177,11 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     def has_failed(self) -> bool:
         """Whether the check ran and failed."""
         return self.state == "failed"
+
+    @property
+    def ci_note(self) -> str:
+        """What the check leaves out of CI, in one line, or ''."""
+        return self.ci.describe() if self.ci else ""
 
     @property
     def failed_run(self) -> FailedRun:

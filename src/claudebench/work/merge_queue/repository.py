@@ -15,6 +15,7 @@ from claudebench.work.commit_message import join_messages, read_summary
 from claudebench.work.git.command import Git
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.checking.checker import TreeChecker
+from claudebench.work.merge_queue.ci.comparison import CiComparer
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused, name_ref, name_state_dir, name_target
@@ -56,6 +57,7 @@ class Repository:
     replayer: Replayer
     checker: TreeChecker
     screener: ChangeScreener
+    ci: CiComparer
     state_dir: Path
     conversations: LocalNotes[RoundState]
 
@@ -102,6 +104,9 @@ class Repository:
         """Return the outcome that records a change as landed, with its diff from git."""
         outcome = change.outcome(ChangeState.LANDED)
         outcome.details = await self.describe_for_record(change)
+        if check.state == "passed":
+            coverage = await self.ci.compare(change.commits[-1].id, f"{self.project.setup}\n{self.project.check}")
+            check = msgspec.structs.replace(check, ci=coverage if coverage.describe() else None)
         outcome.details.check = check
         outcome.details.set_author(author)
         remarks.add_to(outcome.details)
@@ -134,6 +139,7 @@ def open_repository(
         replayer=replayer,
         checker=TreeChecker(worktrees, replayer, state_dir, emit, on_pass),
         screener=_create_screener(checkout, worktrees.project),
+        ci=CiComparer(git, state_dir),
         state_dir=state_dir,
         conversations=LocalNotes(state_dir / "conversations", RoundState),
     )

@@ -165,7 +165,9 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         """The facts that strengthen or weaken a passed check."""
         if not self.change or self.change.check.state != "passed":
             return []
-        return [*(f"the {hook} passed too" for hook in self.change.check.hooks), *self.check_caveats]
+        check = self.change.check
+        notes = [*(f"the {hook} passed too" for hook in check.hooks), *self.check_caveats]
+        return [*notes, check.ci_note] if check.ci_note else notes
 
     @property
     def check_caveats(self) -> list[str]:

@@ -64,6 +64,12 @@ class ReviewOverview(msgspec.Struct):
     usage: dict[str, Any] | UnsetType = UNSET
     tasks: list[ReviewItem] = []
 
+    @property
+    def ci_notes(self) -> list[str]:
+        """What the checks of the changes have left out of CI. It is one line, unless the check or CI has changed."""
+        notes = [item.change.check.ci_note for item in self.tasks if item.change]
+        return list(dict.fromkeys(filter(None, notes)))
+
 
 class RevisionDiff(NamedTuple):
     """What has changed since an earlier revision."""

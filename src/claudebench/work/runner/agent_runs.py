@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+import shlex
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -14,6 +15,7 @@ import msgspec
 from claudebench.agents.protocol.instructions import last_number
 from claudebench.base.agent_choice import is_same_agent, split_agent
 from claudebench.base.identity import OWNER, member_of
+from claudebench.base.machine.project import is_script
 from claudebench.client.records.change import ChangeState
 from claudebench.client.records.pull_request import is_pull_series
 from claudebench.client.typed_calls import prepare
@@ -50,7 +52,7 @@ from claudebench.work.runner.prompts import (
     write_prompt,
 )
 from claudebench.work.runner.screening import describe_unfinished
-from claudebench.work.worktrees.personal_instructions import lend_instructions
+from claudebench.work.worktrees.personal_instructions import lend_file, lend_instructions
 
 if TYPE_CHECKING:
     from claudebench.client.generated.types import Task
@@ -242,7 +244,6 @@ async def _write_assignment(
     briefing, task_json = await _read_task(attempt)
     task = briefing.task
     conversation = state.conversation if is_same_agent(state.agent, program.name) else ""
-    rule = _describe_next_steps(attempt)
     style = await attempt.series.commit_style()
     if not conversation:
         state.instructions_read = 0
@@ -250,6 +251,7 @@ async def _write_assignment(
     code = secrets.token_hex(CODE_BYTES) if program.reads_prompt else ""
     await attempt.track_instructions("start", number=last_number(task), code=code)
     await lend_instructions(worktree.files)
+    rule = _describe_next_steps(attempt, worktree)
     feedback = await _collect_feedback(attempt, worktree, task, is_resumed=bool(conversation))
     if feedback:
         task_json["feedback"] = feedback.to_json(round_=state.failures + 1)
@@ -296,12 +298,15 @@ def _undo_run(worktree: Worktree, previous: RoundState) -> None:
     worktree.save_state()
 
 
-def _describe_next_steps(attempt: CodingAttempt) -> str:
-    """Return the prompt's rule about what happens to the finished work."""
+def _describe_next_steps(attempt: CodingAttempt, worktree: Worktree) -> str:
+    """Return the prompt's rule about what happens to the finished work. A check script is lent to the agent."""
     checker = attempt.repository.checker
-    check = describe_check(
-        checker.command, checker.usual_s, is_exclusive=checker.is_exclusive, rewritten=checker.rewritten.read()
-    )
+    command = attempt.repository.project.check
+    if is_script(command):
+        path = lend_file(worktree.files, checker.command, f"{command}\n")
+        command = shlex.join(["sh", "-e", path] if path else ["sh", "-ec", command])
+    rewritten = checker.rewritten.read()
+    check = describe_check(command, checker.usual_s, is_exclusive=checker.is_exclusive, rewritten=rewritten)
     return f"{check}\n{IN_PULL_REQUEST}" if is_pull_series(attempt.change.series) else check
 
 

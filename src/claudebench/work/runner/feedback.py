@@ -17,7 +17,7 @@ from claudebench.agents.protocol.instructions import without_headings
 from claudebench.client.worker.job import to_utf8
 from claudebench.work.model import NO_FEEDBACK, Feedback, FeedbackKind, fit_failure, join_paragraphs
 from claudebench.work.worktrees.failure_logs import FailureLogs
-from claudebench.work.worktrees.personal_instructions import lend_log
+from claudebench.work.worktrees.personal_instructions import lend_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -125,7 +125,7 @@ async def lend_logs(feedback: Feedback, files: WorktreeDirectory, mask: Callable
     failures = []
     for number, failure in enumerate(feedback.failures, start=1):
         log = await asyncio.to_thread(mask, logs.read(failure.log_id))
-        log_file = lend_log(files, f"failure-{number}.log", log) if log else ""
+        log_file = lend_file(files, f"failure-{number}.log", log) if log else ""
         failures.append(replace(fit_failure(failure, mask), log_file=to_utf8(log_file)))
     return replace(feedback, failures=failures)
 

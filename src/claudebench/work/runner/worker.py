@@ -468,7 +468,7 @@ async def _verify_queue(runner: MergeQueueRunner, plan: WorkerPlan, view: Progre
     trial = plan.choice.trial if plan.choice else None
     while True:
         try:
-            with view.progress(f"running {repository.project.check or 'git'}", read_step):
+            with view.progress(f"running {repository.project.check_name or 'git'}", read_step):
                 return await runner.queues.verify(trial)
         except TargetFails:
             if not plan.choice or not await plan.choice.network.offer_refused(plan.worktrees):

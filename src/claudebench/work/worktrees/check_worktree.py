@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from claudebench.base.machine.files import erase
+from claudebench.base.machine.project import CommandRole
 from claudebench.client.records.change import CheckResult
 from claudebench.work.git.command import GitError
 from claudebench.work.worktrees.build_caches import BuildCaches
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.check_progress import CheckProgress
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
-CHECK_VARIABLES = {"CI": "true"}  # not for agents: Claude Code logs in differently under CI
 CHECK_CHANGED_FILES = (
     "the check changed {names}, so it did not test the commit. Run it and include its edits in the change, "
     "or choose a --check that changes no tracked file"
@@ -129,7 +129,7 @@ async def _run_unless_aborted(
     """Run the check's command. If it is aborted, return None once all its processes have ended."""
     if any(future.done() for future in abort_on):
         return None
-    running = asyncio.create_task(files.run(files.project.check, on_output, CHECK_VARIABLES))
+    running = asyncio.create_task(files.run(CommandRole.CHECK, on_output))
     try:
         await asyncio.wait([running, *abort_on], return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -153,7 +153,7 @@ async def _set_up(
         return error.result
     if files.project.setup:
         if changed := [file.path for file in await tracked.compare() if file.is_modified]:
-            return await tracked.fail(CheckResult("failed", files.project.setup), changed, SETUP_CHANGED_FILES)
+            return await tracked.fail(CheckResult("failed", files.project.setup_name), changed, SETUP_CHANGED_FILES)
         if await tracked.has_generated_files():  # their sources are unknown, so any commit can make them stale
             return None
     files.save(setup=digest)

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.base.machine.files import erase, read_small
+from claudebench.base.machine.project import UNCONFIRMED, CommandRole, is_script
 from claudebench.client.records.change import CheckResult
 from claudebench.work.git.command import Git, GitError
 from claudebench.work.model import RoundState
@@ -440,17 +441,24 @@ class WorktreeDirectory:
         inputs = (SETUP_VERSION, project.setup, project.directory, tree_entries, stamps, self._overlay, *sandbox)
         return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
-    async def run(
-        self, command: str, on_output: Callable[[bytes], None], variables: Mapping[str, str] | None = None
-    ) -> CheckResult:
-        """Run the setup or the check in the project's folder, with additional `variables`."""
+    async def run(self, role: CommandRole, on_output: Callable[[bytes], None]) -> CheckResult:
+        """Run the setup or the check in the project's folder."""
         project = self.project
+        command = project.check if role is CommandRole.CHECK else project.setup
+        name = role.name_command(command)
+        if project.unconfirmed and not self.sandbox:
+            return CheckResult("failed", name, output=f"[ClaudeBench: {UNCONFIRMED}]")
         if not self.has_folder(project.directory):
             problem = f"the project's folder {project.directory} is missing, or links out of the repository"
-            return CheckResult("failed", command, output=f"[ClaudeBench: {problem}]")
-        environment = {**self.environment, **(variables or {}), "PWD": str(self.path / project.directory)}
+            return CheckResult("failed", name, output=f"[ClaudeBench: {problem}]")
+        environment = {**self.environment, "PWD": str(self.path / project.directory)}
+        if role is CommandRole.CHECK:
+            environment["CI"] = "true"  # not for agents: Claude Code logs in differently under CI
+        if is_script(command):
+            command = f"set -e; {command}"
         with self.protect_settings():
-            return await self.run_shell(command, environment, project.timeout_s, on_output)
+            result = await self.run_shell(command, environment, project.timeout_s, on_output)
+        return msgspec.structs.replace(result, command=name)
 
     def protect_settings(self, *, is_for_agent: bool = False) -> AbstractContextManager[None]:
         """Keep programs from changing the user's git settings and hooks during a block. A sandbox already does."""
@@ -493,7 +501,7 @@ class WorktreeDirectory:
         await asyncio.to_thread(self.copy_from_checkout, included)
         result = None
         if project.setup:
-            result = await self.run(project.setup, on_output)
+            result = await self.run(CommandRole.SETUP, on_output)
             self.attach()
         listed = await self.list_files("--modified", "--directory") if result or included else []
         untracked = [file.path for file in listed if file.is_untracked]
@@ -506,7 +514,7 @@ class WorktreeDirectory:
         setup_files = await asyncio.to_thread(self.stamp_files, [file.path for file in listed], work)
         if result and result.state == "failed":
             self.save(task_files=None, setup_files=setup_files)
-            raise SetupFailed(project.setup, result.output, timed_out=result.timed_out, log_id=result.log_id)
+            raise SetupFailed(project.setup_name, result.output, timed_out=result.timed_out, log_id=result.log_id)
         stale = self.record.stale_manifests
         if result:  # it cannot have installed what the agent has yet to resolve
             stale = [path for path in stale if self.has_markers(path)]

@@ -40,8 +40,8 @@ async def lend_instructions(files: WorktreeDirectory) -> None:
     _lend(files, texts)
 
 
-def lend_log(files: WorktreeDirectory, name: str, log: str) -> str:
-    """Add a log to the files of `lend_instructions`. Return its path, or '' if the worktree has no room for it.
+def lend_file(files: WorktreeDirectory, name: str, text: str) -> str:
+    """Add a log or a script to the files of `lend_instructions`. Return its path, or '' if there is no room for it.
 
     It lies in the agent's own folder, because sandboxes and some agents allow no reading elsewhere.
     """
@@ -50,9 +50,9 @@ def lend_log(files: WorktreeDirectory, name: str, log: str) -> str:
     rules = str(folder / ".gitignore")
     if not _has_room(files, path):
         return ""
-    if _has_room(files, rules):  # so that the agent's own commits lack the log too
+    if _has_room(files, rules):  # so that the agent's own commits lack it too
         _lend(files, {rules: LOG_IGNORE_RULES})
-    _lend(files, {path: log.encode()})
+    _lend(files, {path: text.encode()})
     return str(files.path / path) if (files.path / path).is_file() else ""
 
 

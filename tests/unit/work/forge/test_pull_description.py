@@ -9,7 +9,7 @@ from markdown_it import MarkdownIt
 from tests.integration.repositories import commit_files, scratch_repository
 from tests.support.tables import for_each_row
 
-from claudebench.client.records.change import CheckResult, CodeChange
+from claudebench.client.records.change import CheckResult, CiCoverage, CiOmission, CodeChange
 from claudebench.work.forge.markdown import to_code, to_markdown
 from claudebench.work.forge.pulls.description import DescribedChange, PullRequestDescription, describe_changes
 from claudebench.work.forge.pulls.template import fill_template, read_template
@@ -143,3 +143,15 @@ def test_a_command_is_published_without_passwords() -> None:
     """The values of variables, secret options and URLs with a login stay on the user's machine."""
     command = "PGPASSWORD='a b' pytest --api-key=c --db postgres://me:d@host/x --cov=src"
     assert to_code(command) == "`PGPASSWORD=*** pytest --api-key=*** --db postgres://*** --cov=src`"
+
+
+def test_the_body_names_what_the_check_leaves_out_of_ci() -> None:
+    """It takes one line, and a step's name can mention nobody."""
+    coverage = CiCoverage([CiOmission("e2e", "needs @ada")], not_compared=["Jenkinsfile"])
+    details = CodeChange(check=CheckResult("passed", "check.sh", ci=coverage))
+
+    line = describe_changes("Round down", [DescribedChange("Round down", details)], "").check.splitlines()[-1]
+
+    assert line.startswith("Left out of CI: e2e (needs ")
+    assert line.endswith("not compared with CI: Jenkinsfile")
+    assert " @ada" not in line

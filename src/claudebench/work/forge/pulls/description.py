@@ -111,7 +111,10 @@ def _describe_check(changes: Sequence[DescribedChange]) -> str:
         result = f"{to_code(check.command)} passed locally{', at the second try' if check.flaky_output else ''}."
     agents = sorted({str(change.details.author) for change in changes} - {""})
     authors = f" by {', '.join(map(to_code, agents))}" if agents else ""
-    return f"{result} Written{authors} with ClaudeBench."
+    result = f"{result} Written{authors} with ClaudeBench."
+    if note := check.ci_note:
+        result += f"\n\n{to_markdown(note[0].upper() + note[1:])}"
+    return result
 
 
 def _describe_warnings(changes: Sequence[DescribedChange], issue: str) -> str:

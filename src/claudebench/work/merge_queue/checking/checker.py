@@ -131,7 +131,7 @@ class TreeChecker:
         self.limits = CheckLimits(state_dir, worktrees.project)
         self.agents = AgentGate(state_dir)
         self.on_pass = on_pass
-        self.command = worktrees.project.check
+        self.command = worktrees.project.check_name
         self.usual_s = 0.0  # the duration of the latest check that has passed
         self.is_repairing_target = False  # the target fails the check, and the next change is meant to fix it
 

@@ -14,12 +14,24 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import asdict, replace
 
 from claudebench.agents.repository.check_commands.detection import find_project_directory
-from claudebench.base.machine.project import Project, SandboxNetwork, load, load_sandbox_settings, remember
+from claudebench.base.machine.project import (
+    UNCONFIRMED,
+    CommandRole,
+    Project,
+    SandboxNetwork,
+    find_script,
+    is_script,
+    load,
+    load_sandbox_settings,
+    remember,
+)
 from claudebench.base.machine.repository import PROJECT_FILE
 from claudebench.client.records.pull_request import PULL_SERIES_PREFIX
 from claudebench.errors import SettingsError
 from claudebench.work.merge_queue.checking.checks import CheckedCommit
 from claudebench.work.merge_queue.checking.parallel_checks import CheckLimit, CheckLimits
+from claudebench.work.merge_queue.ci.comparison import CiNote, compare
+from claudebench.work.merge_queue.ci.workflows import NO_CI
 from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
@@ -32,7 +44,7 @@ from claudebench.work.runner.project.folder_lock import hold_project_folder
 from claudebench.work.runner.project.included_choice import confirm_included_files
 from claudebench.work.runner.project.network_choice import NetworkChoice
 from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis
-from claudebench.work.runner.project.search import CommandSearch, confirm_commands
+from claudebench.work.runner.project.search import CommandSearch, confirm_run, show_coverage
 from claudebench.work.runner.project.target_change import change_target, describe_target_change
 from claudebench.work.worktrees.check_summary import NO_TESTS
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -42,6 +54,8 @@ if TYPE_CHECKING:
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.records.change import CheckResult
+    from claudebench.work.merge_queue.ci.comparison import CiComparer
+    from claudebench.work.merge_queue.ci.workflows import CiDefinition
     from claudebench.work.merge_queue.plan import TargetFails
     from claudebench.work.programs.program import Program
     from claudebench.work.progress import ProgressView
@@ -77,7 +91,12 @@ class ProjectOptions(NamedTuple):
 
 @dataclass(slots=True)
 class ProjectChoice:
-    """The settings for a run, which may differ from the `saved` ones. `trial` is a check that has just run."""
+    """The settings for a run, which may differ from the `saved` ones.
+
+    Args:
+        ci_note: how the commands relate to CI. It is saved with them.
+        trial: a check that has just run.
+    """
 
     checkout: Checkout
     dialogue: ProjectDialogue
@@ -85,7 +104,10 @@ class ProjectChoice:
     saved: Project | None
     diagnosis: SandboxDiagnosis
     network: NetworkChoice
+    ci: CiComparer
+    ci_note: CiNote
     trial: CheckedCommit | None = None
+    _is_note_saved: bool = False
 
     @property
     def is_new(self) -> bool:
@@ -98,17 +120,27 @@ class ProjectChoice:
         """Save the settings, whose check has passed with this result. Further calls do nothing."""
         self.diagnosis.record_pass(self.project)
         verified = replace(self.project, verified=True)
+        if not self._is_note_saved:
+            self.ci.save_note(self.ci_note)
+            self._is_note_saved = True
         if verified == self.saved:
             return
         remember(self.checkout.main, verified)
         if self.is_new and verified.check:
             if not result.has_tests and not self.trial:  # a trial has shown its own warning
                 self.dialogue.show(NO_TESTS)
-            self.dialogue.show(f"The commands are saved. {CHOOSE_AGAIN}")
-            is_first_save = not self.saved or not self.saved.verified
-            if is_first_save and not verified.team_digest:
-                self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
+            self._report_saving()
         self.saved = verified
+
+    def _report_saving(self) -> None:
+        self.dialogue.show(f"The commands are saved. {CHOOSE_AGAIN}")
+        commands = {CommandRole.SETUP: self.project.setup, CommandRole.CHECK: self.project.check}
+        scripts = [role for role, command in commands.items() if is_script(command)]
+        for role in scripts:
+            self.dialogue.show(f"To edit the {role}, open {find_script(self.checkout.main, role)}")
+        is_first_save = not self.saved or not self.saved.verified
+        if is_first_save and not scripts and not self.project.team_digest:
+            self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
 
     async def rule_out_sandbox(self, failure: TargetFails, worktrees: Worktrees, *, creates_repair_task: bool) -> None:
         """Raise `SettingsError` if the sandbox has caused a failure. Before a repair task, a suspicion is enough."""
@@ -185,21 +217,32 @@ class ProjectChooser:
         if self._options.target:
             await self._use_target_option()
         self._project = await confirm_included_files(self._repository, self._project, self._dialogue)
-        if self._project.sandbox:
-            agent_hosts = [entry for program in self._programs for entry in program.list_sandbox_hosts()]
-            self._network.offer_variable_ports(self._project, agent_hosts)
+        ci = await self._read_ci()
         team = await self._read_team_commands()
-        commands = self._from_options(team) or self._from_team(team) or self._from_saved()
+        commands = self._from_options(team) or self._from_team(team) or self._from_saved_if_current(ci)
+        if commands and not self._confirm_derived(self._with_setup_option(commands)):
+            commands = None
+        self._offer_variable_ports(commands, ci)
         directory = commands.directory if commands else self._directory
         self._project = replace(self._project, directory=directory)
         with hold_project_folder(self._repository.state_dir, directory):
             await self._leave_saved_folder()
             if not commands:
-                return await self._search()
-            choice = self._create_choice(self._with_setup_option(commands))
+                return await self._search(ci)
+            commands = self._with_setup_option(commands)
+            note = self._find_ci_note(commands, ci)
+            choice = self._create_choice(commands, note)
+            self._show_coverage(choice, ci)
             if self._needs_trial(choice):
-                return await self._try(ProjectCommands.of(choice.project))
+                return await self._try(commands, note, ci)
             return choice
+
+    def _offer_variable_ports(self, commands: ProjectCommands | None, ci: CiDefinition) -> None:
+        """Offer the user's own services, unless the commands come from an agent, and so start private ones."""
+        is_derived = self._find_ci_note(commands, ci).account if commands else ci.files and self._agent.is_available
+        if self._project.sandbox and not is_derived:
+            agent_hosts = [entry for program in self._programs for entry in program.list_sandbox_hosts()]
+            self._network.offer_variable_ports(self._project, agent_hosts)
 
     def _needs_trial(self, choice: ProjectChoice) -> bool:
         project = choice.project
@@ -264,7 +307,8 @@ class ProjectChooser:
         heading = f"{PROJECT_FILE} on {self._repository.target_name} has commands that need your confirmation"
         if not self._dialogue.is_interactive:
             raise SettingsError(f"{heading}. Read them, and to confirm them, type: claudebench work {team.options}")
-        return commands if confirm_commands(self._dialogue, heading, commands, self._project) else None
+        self._dialogue.show(f"{heading}:\n{commands.describe()}")
+        return commands if confirm_run(self._dialogue, self._project) else None
 
     def _from_saved(self) -> ProjectCommands | None:
         saved = self._saved
@@ -274,33 +318,97 @@ class ProjectChooser:
             return None
         return ProjectCommands.of(saved)
 
-    async def _search(self) -> ProjectChoice:
+    def _from_saved_if_current(self, ci: CiDefinition) -> ProjectCommands | None:
+        """Return the saved commands, unless the CI files have changed, and the user wants new ones."""
+        commands = self._from_saved()
+        note = self._repository.ci.read_note()
+        if not commands or not commands.check or not ci.files or note.digest == ci.digest:
+            return commands
+        if not self._agent.is_available:
+            return commands
+        fact = "The CI files have changed since you chose the check."
+        if not note.digest and not note.account:
+            fact = "The check was never compared with your CI."
+        if not self._dialogue.is_interactive:
+            self._dialogue.show(f"{fact} {CHOOSE_AGAIN}")
+        elif self._dialogue.confirm(f"{fact} Let {self._agent.name} derive the commands from CI?"):
+            return None
+        else:
+            self._repository.ci.save_note(replace(note, digest=ci.digest))
+        return commands
+
+    def _confirm_derived(self, commands: ProjectCommands) -> bool:
+        """Return whether the commands may run, although an agent may have derived them without a terminal."""
+        saved = self._saved
+        unseen = {saved.setup, saved.check} if saved and saved.unconfirmed else set()
+        unseen -= {"", self._options.setup, self._options.check}
+        if unseen.isdisjoint({commands.setup, commands.check}):
+            self._project = replace(self._project, unconfirmed=False)
+            return True
+        if not self._dialogue.is_interactive:
+            if not self._project.sandbox:
+                raise SettingsError(UNCONFIRMED)
+            return True
+        self._dialogue.show(
+            f"An agent has derived these commands, and nobody has confirmed them:\n{commands.describe()}"
+        )
+        is_confirmed = confirm_run(self._dialogue, self._project)
+        self._project = replace(self._project, unconfirmed=not is_confirmed)
+        return is_confirmed
+
+    async def _read_ci(self) -> CiDefinition:
+        try:
+            return await self._repository.ci.reader.read(await self._read_target())
+        except MergeQueuePaused:  # the target is missing, which the merge queue reports
+            return NO_CI
+
+    def _find_ci_note(self, commands: ProjectCommands, ci: CiDefinition) -> CiNote:
+        """Return the saved note if it is about this check. Any other check is the user's choice for today's CI."""
+        if self._saved and self._saved.check == commands.check:
+            return self._repository.ci.read_note()
+        return CiNote(digest=ci.digest)
+
+    def _show_coverage(self, choice: ProjectChoice, ci: CiDefinition) -> None:
+        if not choice.project.check:
+            return
+        coverage = compare(ci, ProjectCommands.of(choice.project).text, choice.ci_note.account)
+        if choice.is_new:
+            show_coverage(self._dialogue, coverage)
+        elif line := coverage.describe():
+            self._dialogue.show(line)
+
+    async def _search(self, ci: CiDefinition) -> ProjectChoice:
         await self._client.task.list(limit=1)  # report a missing server before minutes of trials
         target = await self._read_target()
         if self._directory and not await self._checkout.git.resolve(f"{target}:{self._directory}"):
             raise SettingsError(f"{self._directory}/ is not on {self._repository.target_name}. Commit it first")
-        search = self._create_search(target)
+        self._project = replace(self._project, unconfirmed=False)
+        search = self._create_search(target, ci)
         may_repair = self._options.may_repair and self._options.check != ASK
         trial = await search.run(self._options.setup, may_repair=may_repair)
-        choice = self._conclude(search, trial)
+        # A guess that nobody has seen is no choice, so the next start on a terminal offers the agent.
+        is_settled = self._dialogue.is_interactive or trial.derivation
+        choice = self._conclude(search, trial, CiNote(trial.account, ci.digest if is_settled else ""))
+        if not self._dialogue.is_interactive:
+            choice.project = replace(choice.project, unconfirmed=bool(trial.derivation))
         if not trial.result.has_failed:
             choice.save(trial.result)
         return choice
 
-    async def _try(self, commands: ProjectCommands) -> ProjectChoice:
-        search = self._create_search(await self._read_target())
+    async def _try(self, commands: ProjectCommands, note: CiNote, ci: CiDefinition) -> ProjectChoice:
+        search = self._create_search(await self._read_target(), ci)
         trial = await search.try_commands(commands)
         if trial.result.has_failed and not commands.check:
             raise SettingsError("the setup failed, and is not saved. Repair it, or pass another --setup")
-        return self._conclude(search, trial)
+        return self._conclude(search, trial, note)
 
-    def _conclude(self, search: CommandSearch, trial: CommandTrial) -> ProjectChoice:
+    def _conclude(self, search: CommandSearch, trial: CommandTrial, note: CiNote) -> ProjectChoice:
         self._project = search.project
         if self._network.lists_hosts:
             self._network.save_strict_list(trial.reached)
             self._project = replace(self._project, sandbox_network=SandboxNetwork.LISTED)
         checked = CheckedCommit(search.commit, trial.result) if trial.commands.check else None
-        return self._create_choice(trial.commands, checked)
+        return self._create_choice(trial.commands, note, checked)
 
     async def _leave_saved_folder(self) -> None:
         """Report a switch to another project's folder. Refuse it while changes still need the saved check."""
@@ -333,25 +441,36 @@ class ProjectChooser:
         return tips.target
 
     def _with_setup_option(self, commands: ProjectCommands) -> ProjectCommands:
-        return commands if self._options.setup is None else replace(commands, setup=self._options.setup)
+        return commands if self._options.setup is None else replace(commands, setup=self._options.setup.strip())
 
-    def _create_search(self, target: str) -> CommandSearch:
+    def _create_search(self, target: str, ci: CiDefinition) -> CommandSearch:
         return CommandSearch(
             self._checkout,
             self._project,
             target,
+            ci,
             dialogue=self._dialogue,
             agent=self._agent,
             diagnosis=self._diagnosis,
             network=self._network,
         )
 
-    def _create_choice(self, commands: ProjectCommands, trial: CheckedCommit | None = None) -> ProjectChoice:
+    def _create_choice(
+        self, commands: ProjectCommands, note: CiNote, trial: CheckedCommit | None = None
+    ) -> ProjectChoice:
         project = replace(self._project, **asdict(commands))
         if self._options.parallel_checks == 0:
             CheckLimits(self._repository.state_dir, project).save(CheckLimit())
         return ProjectChoice(
-            self._checkout, self._dialogue, project, self._saved, self._diagnosis, self._network, trial
+            self._checkout,
+            self._dialogue,
+            project,
+            self._saved,
+            self._diagnosis,
+            self._network,
+            self._repository.ci,
+            note,
+            trial,
         )
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import shlex
+import textwrap
 from typing import TYPE_CHECKING
 
 import msgspec
 import tomli
 
+from claudebench.base.machine.project import is_script
 from claudebench.base.machine.repository import PROJECT_FILE, SMALL_FILE_BYTES
 from claudebench.errors import SettingsError
 
@@ -48,13 +50,18 @@ class ProjectCommands(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:32]
 
     @property
+    def text(self) -> str:
+        """The setup, followed by the check."""
+        return f"{self.setup}\n{self.check}"
+
+    @property
     def options(self) -> str:
         """The options of `claudebench work` that select these commands, quoted for a shell."""
         return shlex.join(["--setup", self.setup, "--check", self.check])
 
     def describe(self) -> str:
-        """Return an indented line for each command, and one for the folder unless it is the top directory."""
-        lines = [f"  setup: {self.setup or '(none)'}", f"  check: {self.check or '(none)'}"]
+        """Return both commands in full, indented, and the folder unless it is the top directory."""
+        lines = [_describe_command("setup", self.setup), _describe_command("check", self.check)]
         if self.directory:
             lines.append(f"  in:    {self.directory}/")
         return "\n".join(lines)
@@ -65,6 +72,12 @@ class ProjectCommands(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
             # Unicode has invisible letters, lookalikes, and letters that reverse the text around them.
             if not command.isascii() or not command.isprintable() or len(command) > COMMAND_CHARACTERS_MAX:
                 raise ValueError(f"the {name} must be one line of up to {COMMAND_CHARACTERS_MAX} ASCII characters")
+
+
+def _describe_command(name: str, command: str) -> str:
+    if is_script(command):  # the prefix keeps its lines from imitating our own
+        return f"  {name}:\n" + textwrap.indent(command, "    | ", lambda _: True)
+    return f"  {name}: {command or '(none)'}"
 
 
 async def read_team_commands(git: Git, target: str) -> ProjectCommands | None:

@@ -17,7 +17,15 @@ class NextStep(StrEnum):
     RETRY = "r"
     GO_BACK = "b"
     ASK_AGENT = "a"
-    TYPE = "t"
+    EDIT = "e"
+
+
+class CommandsVerdict(StrEnum):
+    """The user's answer about commands that have passed."""
+
+    YES = "y"
+    NO = "n"
+    EDIT = "e"
 
 
 class ProjectDialogue(Protocol):
@@ -36,6 +44,12 @@ class ProjectDialogue(Protocol):
 
     def confirm(self, question: str, *, default: bool | None = None) -> bool:
         """Ask for a yes or no. Without a default, the answer must be explicit."""
+
+    def approve(self, question: str, *, is_yes_default: bool) -> CommandsVerdict:
+        """Ask for a yes, a no, or the wish to edit. Unless yes is the default, the answer must be explicit."""
+
+    def edit(self, script: str) -> str:
+        """Open a script in the user's editor, and return its new text."""
 
     def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
         """Ask for one of the steps, each of which has a description."""

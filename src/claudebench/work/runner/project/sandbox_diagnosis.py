@@ -70,7 +70,7 @@ class SandboxDiagnosis:
             clues = await find_clues(files, project, failure, refused)
         if not any(clues) and not self.is_unproven(project):
             return False
-        step = "check" if failure.command == project.check else "setup"
+        step = "check" if failure.command == project.check_name else "setup"
         subject = f"{step} `{failure.command}`"
         if not is_trial:
             self._dialogue.show_output(quote_output(f"The {subject} fails in the sandbox.", failure.output))

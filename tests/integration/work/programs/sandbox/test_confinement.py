@@ -84,7 +84,7 @@ async def task(shop: Path, **settings: Any) -> AsyncIterator[Worktree]:
 
 async def run(worktree: Worktree, script: str) -> str:
     """Run a script as a setup is run, and return its output."""
-    result = await worktree.files.run(script, lambda _: None)
+    result = await worktree.files.run_shell(script, worktree.files.environment, 600, lambda _: None)
     return result.output
 
 

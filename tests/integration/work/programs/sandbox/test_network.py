@@ -114,7 +114,7 @@ class NetworkLab:
         self.network = worktrees.network
         task = make_task(id="t-1", createdAt="2026-03-01T09:00:00Z")
         async with worktrees.check_out(task, git(self.shop, "rev-parse", "HEAD")) as worktree:
-            return await worktree.files.run(script, lambda _: None)
+            return await worktree.files.run_shell(script, worktree.files.environment, 600, lambda _: None)
 
     async def probe(self, *targets: str, **settings: Any) -> list[str]:
         """Return the probe's result for each target."""

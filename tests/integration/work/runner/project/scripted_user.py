@@ -10,7 +10,7 @@ from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.work.programs.program import Program
 from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
-from claudebench.work.runner.project.dialogue import NextStep
+from claudebench.work.runner.project.dialogue import CommandsVerdict, NextStep
 from claudebench.work.runner.worker import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -95,6 +95,17 @@ class ScriptedUser:
         """Answer yes or no, or with Enter."""
         answer = self.ask(question)
         return answer == "y" if answer else bool(default)
+
+    def approve(self, question: str, *, is_yes_default: bool) -> CommandsVerdict:
+        """Answer with a key, or with Enter if there is a default."""
+        answer = self.ask(question)
+        if not answer and not is_yes_default:
+            return self.approve(question, is_yes_default=False)
+        return CommandsVerdict(answer or "y")
+
+    def edit(self, script: str) -> str:
+        """Save the next answer as the script's text."""
+        return self.ask(script)
 
     def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
         """Answer with a key or with Enter."""

@@ -83,8 +83,8 @@ async def test_issues_get_the_hosts_of_an_empty_cache(user: ScriptedUser, backlo
     assert (saved.sandbox_network, saved.sandbox_hosts) == (SandboxNetwork.LISTED, (registry,))
     assert choice.project.sandbox_network is SandboxNetwork.LISTED
     async with Worktrees(earlier.checkout, earlier.project).scratch("main") as files:
-        assert not (await files.run(fetch(registry), lambda _: None)).has_failed
-        assert (await files.run(fetch(f"other.{registry}"), lambda _: None)).has_failed
+        assert not (await files.run_shell(fetch(registry), files.environment, 600, lambda _: None)).has_failed
+        assert (await files.run_shell(fetch(f"other.{registry}"), files.environment, 600, lambda _: None)).has_failed
 
 
 async def test_unconfirmed_hosts_stop_a_run_with_issues(user: ScriptedUser, backlog: Backlog, registry: str) -> None:
@@ -103,7 +103,7 @@ async def test_unconfirmed_hosts_stop_a_run_with_issues(user: ScriptedUser, back
 async def test_a_search_makes_the_only_trial(user: ScriptedUser, backlog: Backlog, registry: str) -> None:
     """The trial of the guessed commands also finds the hosts."""
     commit_files(backlog.shop, {"Makefile": f"test:\n\t{fetch(registry)}\n"})
-    await user.start("u", "y", takes_issues=True)
+    await user.start("y", "y", takes_issues=True)
     assert user.screen.count("The check passed") == 1
     assert load_sandbox_settings(backlog.shop).sandbox_hosts == (registry,)
 

@@ -10,7 +10,6 @@ from tests.integration.repositories import commit_files, git
 
 from claudebench.base.machine.project import Project, load, remember
 from claudebench.errors import SettingsError
-from claudebench.work.programs.program import Program
 from claudebench.work.runner.project.folder_lock import hold_project_folder
 
 if TYPE_CHECKING:
@@ -26,10 +25,6 @@ ENTER = ""
 def team_file(**fields: str) -> dict[str, str]:
     lines = [f"{name} = {json.dumps(value)}" for name, value in fields.items()]
     return {"claudebench.toml": "\n".join(["[work]", *lines])}
-
-
-def proposing(**fields: str) -> str:
-    return f"printf %s '{json.dumps(fields)}' > proposed-commands.json"
 
 
 async def test_a_passing_guess_runs_once(user: ScriptedUser, backlog: Backlog) -> None:
@@ -70,7 +65,7 @@ async def test_a_failing_guess_is_saved_only_after_a_repair(user: ScriptedUser, 
 async def test_a_passing_guess_stays_available(user: ScriptedUser) -> None:
     """The user can go back to it after other commands have failed."""
     commit_files(user.backlog.shop, {"Makefile": PASSING})
-    await user.start("t", ENTER, "false", "b")
+    await user.start("e", ENTER, "false", "b", ENTER)
 
     assert user.saved_check == "make test"
 
@@ -78,21 +73,12 @@ async def test_a_passing_guess_stays_available(user: ScriptedUser) -> None:
 async def test_a_failed_trial_can_be_read_and_repeated(user: ScriptedUser) -> None:
     """Its whole output is in a file, and Enter keeps a command that the user does not want to change."""
     commit_files(user.backlog.shop, {"Makefile": "test:\n\t@echo first; seq 9999; ! mkdir ~/ran\n"})
-    choice = await user.start("r", "t", "true", ENTER, "u")
+    choice = await user.start("r", "e", "true", ENTER, "y")
 
     log = user.backlog.shop / ".git/claudebench-trial.log"
     assert user.screen.count(str(log)) == 1
     assert log.read_text().startswith("first\n")
     assert (choice.project.setup, user.saved_check) == ("true", "make test")
-
-
-async def test_a_guess_names_the_linters_that_it_lacks(user: ScriptedUser) -> None:
-    """A linter that CI runs is pointed out, unless a hook runs it too."""
-    ci = {".github/workflows/test.yml": "- run: mypy\n- run: ruff check", ".pre-commit-config.yaml": "- id: ruff"}
-    commit_files(user.backlog.shop, {"Makefile": PASSING, **ci})
-    await user.start()
-
-    assert "leaves out mypy, which" in user.screen
 
 
 async def test_having_no_check_must_be_chosen(user: ScriptedUser, backlog: Backlog) -> None:
@@ -116,7 +102,7 @@ async def test_good_commands_outlast_mistakes(user: ScriptedUser, capsys: pytest
     with pytest.raises(SettingsError, match="setup failed"):
         await user.work(setup="ture", check="")
     with pytest.raises(EOFError):
-        await user.start("t", ENTER, "echo 1 passed", check="ask")
+        await user.start("e", ENTER, "echo 1 passed", check="ask")
 
     assert load(user.backlog.shop) == saved
     assert "The setup `ture` fails" in capsys.readouterr().out
@@ -151,56 +137,6 @@ async def test_a_deceptive_team_file_is_refused(user: ScriptedUser, backlog: Bac
         commit_files(backlog.shop, file)
         with pytest.raises(SettingsError, match="cannot be used"):
             await user.start("y")
-
-
-async def test_an_agent_improves_on_each_failure(user: ScriptedUser, backlog: Backlog) -> None:
-    """It gets the failed commands' output, and leaves no task, branch or worktree."""
-    commit_files(backlog.shop, {"Makefile": FAILING})
-    await backlog.add("touch new")
-    first = proposing(check="echo $((6 * 7))-errors; false")
-    second = proposing(setup="echo 2 passed > generated", check="make test")
-    script = f"touch litter; case $(cat) in *42-errors*) {second};; *'cat: generated'*) {first};; esac"
-    user.program = Program(["sh", "-c", script])
-
-    await user.start(ENTER, "y", ENTER, "y", ENTER)
-
-    tasks = (await backlog.client.call("task.list"))["tasks"]
-    assert [(task["id"], task["status"]) for task in tasks] == [("t-1", "pending")]
-    assert user.saved_check == "make test"
-    assert git(backlog.shop, "branch") == "* main"
-    assert not (backlog.home / "shop.worktrees/scratch").exists()
-
-
-async def test_a_declined_proposal_never_runs(user: ScriptedUser, backlog: Backlog) -> None:
-    """The user sees it first."""
-    user.program = Program(["sh", "-c", proposing(check="touch ~/ran")])
-    with pytest.raises(EOFError):
-        await user.start("a", "n")
-
-    assert "check: touch ~/ran" in user.screen
-    assert not (backlog.home / "ran").exists()
-
-
-async def test_a_proposal_is_explained(user: ScriptedUser) -> None:
-    """The start of the agent's last message precedes the commands, without control characters."""
-    explain = r"printf 'Six tests\a need a network.\n'; seq 100"
-    user.program = Program(["sh", "-c", f"{proposing(check='true')}; {explain}"])
-    with pytest.raises(EOFError):
-        await user.start("a", "n")
-
-    assert "explains (shortened):\n  | Six tests need a network.\n" in user.screen
-    assert "  | 14\nsh proposes:\n" in user.screen
-
-
-async def test_the_agent_has_a_time_limit(user: ScriptedUser, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is stopped, and a committed answer is not taken for its own."""
-    monkeypatch.setattr("claudebench.work.runner.project.agent_help.TIME_LIMIT_S", 0.1)
-    commit_files(user.backlog.shop, {"proposed-commands.json": '{"check": "true"}'})
-    user.program = Program(["sleep", "600"])
-    with pytest.raises(EOFError):
-        await user.start("a")
-
-    assert "no usable commands: the time limit" in user.screen
 
 
 async def test_a_clone_has_one_project_at_a_time(user: ScriptedUser, backlog: Backlog) -> None:

@@ -1,0 +1,1 @@
+"""What a project's CI runs, and which part of it the check leaves out."""
