@@ -138,10 +138,10 @@ class CommandSearch:
                 problem = "Without a terminal, an agent derives the commands from CI only in the sandbox"
             elif not trial:
                 problem = "No commands were derived from CI"
-            elif self._compare(trial).lacks_tests:
-                problem = "The derived commands leave out tests, which needs your yes on a terminal"
             elif trial.result.has_failed and not may_repair:
                 problem = "The derived commands fail"
+            elif self._compare(trial).lacks_tests:
+                problem = "The derived commands leave out tests, which needs your yes on a terminal"
             else:
                 return trial
             self._dialogue.show(f"{problem}. A guess is tried instead.")
