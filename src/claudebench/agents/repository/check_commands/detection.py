@@ -1,9 +1,6 @@
-"""Proposes a project's setup and check from its files.
+"""Guesses a project's setup and check from its files: the standard commands of each ecosystem, whatever CI runs.
 
-The files can be hostile, so they only select among fixed commands. The only text that they add to a command is a
-plain name, such as a folder's or a dependency group's (`SAFE_NAME`).
-
-Each language with tests adds its commands, and so do subprojects such as `frontend` that these do not cover.
+The files can be hostile, so they only select among fixed commands, and add only plain names to them (`SAFE_NAME`).
 """
 
 from __future__ import annotations
@@ -12,14 +9,14 @@ import os
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.agents.repository.check_commands import node_commands, python_commands, standard_commands
+from claudebench.agents.repository.check_commands import python_commands, standard_commands
 from claudebench.agents.repository.check_commands.folder import BoundedReader, CommandSteps, ProjectFolder
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 LANGUAGES = {
-    "node": node_commands.detect,  # first, because other languages embed or serve what it builds
+    "node": standard_commands.detect_node,  # first, because other languages embed or serve what it builds
     "python": python_commands.detect,
     "rust": standard_commands.detect_cargo,
     "go": standard_commands.detect_go,
@@ -28,9 +25,10 @@ LANGUAGES = {
     "php": standard_commands.detect_composer,
     "dotnet": standard_commands.detect_dotnet,
     "c": standard_commands.detect_cmake,
+    "make": standard_commands.detect_make,
 }
 SUBPROJECTS = ("*", "packages/*", "apps/*", "services/*", "libs/*")
-INDEPENDENT_PROJECT_FILES = ("go.mod", "Cargo.lock", "uv.lock", "poetry.lock", *node_commands.LOCK_FILES)
+INDEPENDENT_PROJECT_FILES = ("go.mod", "Cargo.lock", "uv.lock", "poetry.lock", *standard_commands.NODE_LOCKS)
 """Files that show that a parent project in the same language does not run a folder's tests."""
 SUBFOLDERS_MAX = 100
 PROJECTS_MAX = 8
@@ -40,14 +38,10 @@ AUXILIARY_FOLDER = re.compile(
     r"|vendor|(third|3rd)[-_]?party|external|deps|node_modules|venv|build|dist",
     re.IGNORECASE,
 )
-LINTER = re.compile(
-    r"(?<![\w.])(mypy|pyright|pyrefly|ty check|ruff|flake8|pylint|black|eslint|prettier|biome|clang-format|clang-tidy"
-    r"|golangci-lint|clippy|rubocop|phpstan|shellcheck)(?![\w.])"
-)
 
 
 class ProposedCommands(NamedTuple):
-    """Commands for a new worktree, and the names of the files that suggest them. All are '' if no tests were found."""
+    """Commands for a new worktree, and the names of the files that suggest them. All are '' if nothing was found."""
 
     setup: str = ""
     check: str = ""
@@ -64,7 +58,7 @@ def propose(top: Path, directory: str = "") -> ProposedCommands:
     """Propose setup and check commands that run in `directory`, a folder relative to the checkout's `top`."""
     root = ProjectFolder(BoundedReader(top))
     start = root.enter(directory)
-    projects = _detect_with_subprojects(start) or _detect_last_resort(start)
+    projects = _detect_with_subprojects(start) or _detect_with_subprojects(start, allow_last_resort=True)
     if not projects or len(projects) > PROJECTS_MAX:  # a check of only some projects would pass for the others
         return ProposedCommands()
 
@@ -82,19 +76,6 @@ def propose(top: Path, directory: str = "") -> ProposedCommands:
     return ProposedCommands(" && ".join(dict.fromkeys(setup)), " && ".join(check), ", ".join(sources))
 
 
-def find_omitted_linters(top: Path, directory: str, check: str) -> list[str]:
-    """Return the well-known linters that CI or tox names, and that neither a proposed check nor pre-commit runs."""
-    root = ProjectFolder(BoundedReader(top))
-    folder = root.enter(directory)
-    tox = folder.read("tox.ini") + str(folder.table("pyproject.toml", "tool", "tox"))
-    covered = [check, root.read(".pre-commit-config.yaml"), str(folder.table("package.json", "scripts"))]
-    if "tox -e" in check:
-        covered.append(tox)
-    if re.search(r"\bmake ", check):
-        covered.append(folder.read("Makefile"))
-    return sorted(set(LINTER.findall(f"{folder.ci}\n{tox}")) - set(LINTER.findall("\n".join(covered))))
-
-
 def find_project_directory(top: Path, subdirectory: str) -> str:
     """Return the nearest project with tests at or above `subdirectory`, or '' for the top directory."""
     start = ProjectFolder(BoundedReader(top)).enter(subdirectory)
@@ -105,47 +86,32 @@ def find_project_directory(top: Path, subdirectory: str) -> str:
     return ""
 
 
-def _detect(folder: ProjectFolder) -> list[_DetectedProject]:
-    """Return a project for each language that has tests in a folder, or else one for its Makefile."""
-    projects = [
-        _DetectedProject(folder, language, steps) for language, detect in LANGUAGES.items() if (steps := detect(folder))
-    ]
-    if projects:
-        return projects
-    steps = standard_commands.detect_make(folder)
-    return [_DetectedProject(folder, "make", steps)] if steps else []
+def _detect(folder: ProjectFolder, *, allow_last_resort: bool = False) -> list[_DetectedProject]:
+    """Return a project for each language in a folder, or else one for its Makefile."""
+    projects: list[_DetectedProject] = []
+    for language, detect in LANGUAGES.items():
+        steps = None if language == "make" and projects else detect(folder)
+        if steps and (allow_last_resort or not steps.is_last_resort):
+            projects.append(_DetectedProject(folder, language, steps))
+    return projects
 
 
-def _detect_with_subprojects(start: ProjectFolder) -> list[_DetectedProject]:
+def _detect_with_subprojects(start: ProjectFolder, *, allow_last_resort: bool = False) -> list[_DetectedProject]:
     """Return a folder's subprojects that its own tests do not cover, followed by its own projects."""
-    own = _detect(start)
+    own = _detect(start, allow_last_resort=allow_last_resort)
     covered = {project.language for project in own}
     if own:
         covered |= {"make", "c"}  # these are normally a part of the parent's build
+    folders = [start.enter(name) for name in start.find(*SUBPROJECTS) if start.find(f"{name}/*")]
     subprojects = []
-    subfolders = [name for name in start.find(*SUBPROJECTS) if start.find(f"{name}/*")]
-    for name in subfolders[:SUBFOLDERS_MAX]:
-        folder = start.enter(name)
-        if AUXILIARY_FOLDER.fullmatch(folder.path.name) or start.ignores(name) or folder.find(".git"):
+    for folder in folders[:SUBFOLDERS_MAX]:
+        if AUXILIARY_FOLDER.fullmatch(folder.path.name):
             continue
         is_independent = any(map(folder.has_committed, INDEPENDENT_PROJECT_FILES))
-        subprojects += [project for project in _detect(folder) if is_independent or project.language not in covered]
-        if len(subprojects) > PROJECTS_MAX:
-            break
-    # A Makefile that names all subprojects runs their tests again, outside their environments.
-    has_only_makefile = [project.language for project in own] == ["make"]
-    if has_only_makefile and all(project.folder.path.name in start.read("Makefile") for project in subprojects):
-        return subprojects or own
+        found = _detect(folder, allow_last_resort=allow_last_resort)
+        uncovered = [project for project in found if is_independent or project.language not in covered]
+        subprojects += [project for project in uncovered if folder.has_committed(project.steps.source)]
     return subprojects + own
-
-
-def _detect_last_resort(folder: ProjectFolder) -> list[_DetectedProject]:
-    """Return Python tests that have no project file, or else Node tests that need a browser or Docker."""
-    if steps := python_commands.detect_from_tests(folder):
-        return [_DetectedProject(folder, "python", steps)]
-    if steps := node_commands.detect(folder, allow_end_to_end=True):
-        return [_DetectedProject(folder, "node", steps)]
-    return []
 
 
 def _join_steps(commands: list[str], folder: ProjectFolder, start: ProjectFolder) -> str:
