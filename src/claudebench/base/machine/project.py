@@ -57,6 +57,15 @@ class SandboxNetwork(StrEnum):
     LISTED = "listed"  # none
 
 
+class SandboxList(StrEnum):
+    """The settings that list what programs get from the user's machine."""
+
+    READ = "sandbox_read"
+    WRITE = "sandbox_write"
+    VARIABLES = "sandbox_variables"
+    HOSTS = "sandbox_hosts"
+
+
 class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The user's sandbox settings for one repository. They can exist before any commands are saved.
 
@@ -64,7 +73,8 @@ class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         sandbox: whether setup, agents, hooks and check run in a sandbox; None if nothing has decided that yet.
         sandbox_by_default: whether it is on without the user having asked for it. `work` may then offer to leave it.
         sandbox_read: further paths that programs in the sandbox can read. Each is absolute, or starts with `~`.
-            A relative one names a file or folder of the checkout, and lets `.worktreeinclude` copy it.
+            A relative one also holds without the sandbox: worktrees get an ignored file such as `.env`, or a
+            neighbouring folder such as `../shared`. A folder of the checkout only lets `.worktreeinclude` copy from it.
         sandbox_write: further paths that they can read and write.
         sandbox_variables: the names of variables that they get although these hold secrets.
         sandbox_network: which hosts they reach; None if the user has not chosen, which counts as `PUBLIC`.
@@ -233,17 +243,10 @@ def remember_sandbox_network(main_checkout: Path, network: SandboxNetwork) -> No
         table["sandbox_network"] = network.value
 
 
-def remember_readable(main_checkout: Path, entries: Sequence[str]) -> None:
-    """Add entries to a repository's `sandbox_read`. Raises `SettingsError`."""
-    with _editing_file(main_checkout) as tables:
-        table = tables.setdefault(stored_path(str(main_checkout)), {})
-        table.setdefault("sandbox_read", []).extend(entries)
-
-
-def add_sandbox_hosts(main_checkout: Path, entries: Sequence[str]) -> None:
-    """Add entries to a repository's `sandbox_hosts`, unless it has them. Raises `SettingsError`."""
+def add_sandbox_entries(main_checkout: Path, setting: SandboxList, entries: Sequence[str]) -> None:
+    """Add entries to one of a repository's lists, unless it has them. Raises `SettingsError`."""
     with _editing_table(main_checkout) as table:
-        saved = table.setdefault("sandbox_hosts", [])
+        saved = table.setdefault(setting.value, [])
         for entry in entries:
             if entry not in saved:
                 saved.append(entry)

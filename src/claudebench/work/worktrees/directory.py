@@ -35,7 +35,7 @@ from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.failure_logs import FailureLogs
-from claudebench.work.worktrees.included_files import select_confirmed
+from claudebench.work.worktrees.included_files import link_neighbours, list_included, select_confirmed
 from claudebench.work.worktrees.private_settings import private_settings
 from claudebench.work.worktrees.python_overlay import PythonOverlay, plan_overlay
 from claudebench.work.worktrees.shared_files import relocate, unshare
@@ -267,8 +267,8 @@ class WorktreeDirectory:
         return self.sandbox.admission if self.sandbox else self.checkout.admission
 
     async def list_included(self) -> list[str]:
-        """Return the files of `.worktreeinclude` that this worktree gets. A sandbox needs the user's confirmation."""
-        included = await self.checkout.included_files()
+        """Return the ignored files that this worktree gets. A sandbox needs the user's confirmation."""
+        included = await list_included(self.project, self.checkout)
         return select_confirmed(included, self.project, self.checkout) if self.sandbox else included
 
     def save(self, **fields: Any) -> None:
@@ -305,6 +305,7 @@ class WorktreeDirectory:
         _repair_pointer(self.git_dir / "commondir", "../..")
         _repair_pointer(dot_git, f"gitdir: {self.git_dir}")
         _repair_pointer(self.git_dir / "gitdir", str(dot_git))
+        link_neighbours(self.project, self.checkout)
         if self._overlay:
             self._overlay.create()
         if self.sandbox:

@@ -1,17 +1,18 @@
-"""Which files of `.worktreeinclude` the user has allowed a sandbox to get.
+"""What a worktree gets from the user's checkout besides the commit: ignored files, and neighbouring folders.
 
-The repository writes `.worktreeinclude` and `.gitignore`, so their patterns allow nothing. The user confirms paths,
-which are saved in `sandbox_read`.
+The repository writes `.worktreeinclude` and `.gitignore`, so their patterns allow a sandbox nothing. The user confirms
+paths, which are saved in `sandbox_read`.
 """
 
 from __future__ import annotations
 
 import os
 from collections import defaultdict
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
-from claudebench.work.programs.sandbox.user_paths import is_in_checkout
+from claudebench.work.programs.sandbox.user_paths import is_in_checkout, locate_neighbour
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -20,6 +21,26 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 FILES_NAMED_MAX = 10  # of a folder that is included completely
+
+
+async def list_included(settings: SandboxSettings, checkout: Checkout) -> list[str]:
+    """Return the ignored files that `.worktreeinclude` names, and those that are entries of `sandbox_read`."""
+    included = await checkout.included_files()
+    entries = [entry for entry in settings.sandbox_read if is_in_checkout(entry) and entry not in included]
+    names = [entry for entry in entries if os.path.isfile(checkout.top / entry)]  # noqa: PTH113, ASYNC240 - never raises
+    if not names:
+        return included
+    options = ("-z", "--others", "--ignored", "--exclude-standard")
+    ignored = await checkout.git.run("--literal-pathspecs", "ls-files", *options, "--", *names)
+    return list(dict.fromkeys([*included, *ignored.split("\0")[:-1]]))
+
+
+def link_neighbours(settings: SandboxSettings, checkout: Checkout) -> None:
+    """Make each entry such as `../shared` lead to the same folder from a worktree as from the checkout."""
+    for entry in settings.sandbox_read:
+        if neighbour := locate_neighbour(entry, checkout.main):
+            with suppress(FileExistsError):
+                neighbour.target.symlink_to(neighbour.source)
 
 
 def select_confirmed(included: Sequence[str], settings: SandboxSettings, checkout: Checkout) -> list[str]:

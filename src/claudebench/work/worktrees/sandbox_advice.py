@@ -1,4 +1,4 @@
-"""Turns a failure in the sandbox into lines for `projects.toml`. The output that it reads is hostile."""
+"""Finds what a failed command names, and the sandbox withholds. The output that it reads is hostile."""
 
 from __future__ import annotations
 
@@ -6,15 +6,19 @@ import json
 import os
 import re
 import shlex
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.base.machine.project import projects_file
+from msgspec.structs import replace
+
+from claudebench.base.machine.project import SandboxList, projects_file
 from claudebench.base.machine.spelling import stored_path
+from claudebench.errors import SettingsError
 from claudebench.work.model import list_names
-from claudebench.work.programs.sandbox.network.refusals import ALLOW_COMMAND
 from claudebench.work.programs.sandbox.registry_settings import list_files_with_credentials
-from claudebench.work.programs.sandbox.user_paths import REPLACED_FOLDERS, list_private_folders
+from claudebench.work.programs.sandbox.user_paths import REPLACED_FOLDERS, list_private_folders, read_user_mounts
 from claudebench.work.programs.sandbox.variables import list_withheld
 
 if TYPE_CHECKING:
@@ -38,88 +42,134 @@ DANGEROUS_PATH = re.compile(
     | /\.(config|local|local/share)$
     | /(gh|tea|gcloud|keyrings|opencode)(/|$) | credentials
     | ^/run/(user|dbus|systemd|docker|podman|containerd)\b
+    | /(docker|podman)\.sock$ | /(ssh-\w+|tmux-\d+|\.X11-unix)(/|$)
     """,
     re.VERBOSE,
 )
 """Well-known places with keys, or with a socket that runs commands. An output must not get them recommended."""
+SOCKET_RISK = "Agents and every check can then use your own service, such as your database, and change its data."
+READ_RISK = "Agents and the repository's code can then read it."
+WRITE_RISK = "All tasks and the check can then change it."
 
 
-class SandboxClues(NamedTuple):
-    """What a failed command or its output names, and the sandbox withholds. `refused` has the gate's entries."""
+class WorktreeDifference(NamedTuple):
+    """Something that the user's own runs have and a worktree lacks.
 
-    hidden: list[Path]
-    read_only: list[Path]
-    variables: list[str]
-    registry_files: list[Path]
-    refused: list[str]
+    Args:
+        fact: a sentence that names it.
+        risk: what the user accepts by sharing it.
+        entry: the entry of `setting` that shares it; '' if it must not be offered.
+    """
+
+    fact: str
+    risk: str = ""
+    entry: str = ""
+    setting: SandboxList = SandboxList.READ
+
+    def describe(self, main_checkout: Path) -> str:
+        """Return the fact, and the setting that removes the difference."""
+        if not self.entry:
+            return self.fact
+        entry = json.dumps(self.entry, ensure_ascii=False)
+        return f"{self.fact} To share it, add {entry} to {self.setting} {_name_table(main_checkout)}. {self.risk}"
+
+    def add_to(self, project: Project) -> Project:
+        """Return a project that has the entry."""
+        return replace(project, **{self.setting.value: (*getattr(project, self.setting), self.entry)})
 
 
-async def find_clues(
-    files: WorktreeDirectory, project: Project, failure: CheckResult, refused: Sequence[str] = ()
-) -> SandboxClues:
-    """Return the clues in a failure. The worktree's sandbox shows which paths are hidden."""
+async def find_withheld(files: WorktreeDirectory, failure: CheckResult) -> list[WorktreeDifference]:
+    """Return the paths and variables that a failure names, and that the worktree's sandbox withholds."""
+    project = files.project
+    main_checkout = files.checkout.main
     text = f"{failure.command}\n{failure.output}"
+    hidden = await _select_hidden(files, _find_paths(text, main_checkout))
+    withheld = [_describe_hidden(path) for path in hidden]
+
     write_errors = "\n".join(filter(WRITE_ERROR.search, text.splitlines()))
+    for path in _find_paths(write_errors, main_checkout)[:PATHS_SHOWN]:
+        # Any other read-only path belongs to a tool that the user also runs outside the sandbox.
+        entry = _shorten(path) if _is_shared(path, project) and not is_dangerous(path) else ""
+        withheld.append(
+            WorktreeDifference(f"{path} is read-only in the sandbox.", WRITE_RISK, entry, SandboxList.WRITE)
+        )
+
     words = set(re.findall(r"\w+", text))
-    return SandboxClues(
-        hidden=await _select_hidden(files, _find_paths(text, files.checkout.main)),
-        read_only=_find_paths(write_errors, files.checkout.main)[:PATHS_SHOWN],
-        variables=[name for name in list_withheld(os.environ, project.sandbox_variables) if name in words],
-        registry_files=_list_registry_files(project) if LOGIN_ERROR.search(text) else [],
-        refused=list(refused),
-    )
+    for name in list_withheld(os.environ, project.sandbox_variables):
+        if name in words:
+            fact = f"The sandbox withholds the variable {name}, which may hold a secret."
+            withheld.append(WorktreeDifference(fact, READ_RISK, name, SandboxList.VARIABLES))
+
+    if LOGIN_ERROR.search(text):
+        for path in _list_registry_files(project):
+            fact = f"The sandbox withholds the registry credentials in {path}."
+            withheld.append(WorktreeDifference(fact, READ_RISK, _shorten(path)))
+    return [item if can_share(item, project, main_checkout) else WorktreeDifference(item.fact) for item in withheld]
 
 
-def write_advice(clues: SandboxClues, project: Project, main_checkout: Path) -> str:
-    """Return what the sandbox withholds, the settings that would provide it, and the last resort."""
-    dangerous = [path for path in clues.hidden if _is_dangerous(path)]
-    # Without any clue, each withheld variable is a candidate. Beside a clue, the list would only distract.
-    variables = clues.variables if any(clues) else list_withheld(os.environ, project.sandbox_variables)
-    withheld = {
-        "Hidden in the sandbox": [_shorten(path) for path in clues.hidden if path not in dangerous],
-        "Hidden, because it gives access to your keys or your machine": list(map(_shorten, dangerous)),
-        "Read-only in the sandbox": list(map(_shorten, clues.read_only)),
-        "Refused hosts and ports": clues.refused,
-        "Withheld variables": variables,
-        "Registry credentials are withheld from": list(map(_shorten, _list_registry_files(project))),
-    }
-    lines = [f"{heading}: {list_names(names)}" for heading, names in withheld.items() if names]
-    table = f"[{json.dumps(stored_path(str(main_checkout)), ensure_ascii=False)}] in {_shorten(projects_file())}"
-    if settings := _propose_settings(clues, project):
-        lines += [f"If agents may have this too, set it under {table}:", *settings]
-    if clues.refused:
-        command = f"{ALLOW_COMMAND} {shlex.join(clues.refused)}"
-        lines.append(f"If all tasks may reach these, and none is your development server, type: {command}")
-    elif not settings:
-        lines.append(f"Add what it needs to sandbox_read, sandbox_write or sandbox_variables, under {table}.")
-    lines.append(LAST_RESORT)
+def can_share(difference: WorktreeDifference, project: Project, main_checkout: Path) -> bool:
+    """Return whether a difference has an entry with which a sandbox still starts."""
+    if not difference.entry:
+        return False
+    try:
+        read_user_mounts(difference.add_to(project), main_checkout)
+    except SettingsError:
+        return False
+    return True
+
+
+def advise_without_clue(project: Project, main_checkout: Path) -> str:
+    """Return the candidates and the settings for a failure that names nothing that the sandbox withholds."""
+    lines = []
+    if variables := list_withheld(os.environ, project.sandbox_variables):
+        lines.append(f"Withheld variables: {list_names(variables)}")
+    if registry_files := _list_registry_files(project):
+        lines.append(f"Registry credentials are withheld from: {list_names(list(map(_shorten, registry_files)))}")
+    lines.append(f"Add what it needs to sandbox_read, sandbox_write or sandbox_variables {_name_table(main_checkout)}.")
     return "\n".join(lines)
 
 
-def _propose_settings(clues: SandboxClues, project: Project) -> list[str]:
-    """Return a complete line for each list that needs more entries."""
-    readable = [path for path in clues.hidden if not _is_dangerous(path)] + clues.registry_files
-    # Any other read-only path belongs to a tool that the user also runs outside the sandbox.
-    writable = [path for path in clues.read_only if _is_shared(path, project)]
-    additions = (
-        ("sandbox_read", project.sandbox_read, list(map(_shorten, readable))),
-        ("sandbox_write", project.sandbox_write, list(map(_shorten, writable))),
-        ("sandbox_variables", project.sandbox_variables, clues.variables),
-    )
-    return [f"  {key} = {json.dumps([*old, *new], ensure_ascii=False)}" for key, old, new in additions if new]
+def is_dangerous(path: Path) -> bool:
+    """Return whether a path is, or leads to, a well-known place with keys."""
+    return any(DANGEROUS_PATH.search(str(spelling)) for spelling in (path, path.resolve()))
+
+
+def is_private(path: Path, main_checkout: Path) -> bool:
+    """Return whether a path leads into or around ClaudeBench's own folders, or to one that a sandbox replaces."""
+    real = Path(os.path.realpath(path))
+    private = [*list_private_folders(main_checkout), Path("/proc")]
+    overlaps = any(real.is_relative_to(folder) or folder.is_relative_to(real) for folder in private)
+    return overlaps or str(real) in REPLACED_FOLDERS
+
+
+def _describe_hidden(path: Path) -> WorktreeDifference:
+    if is_dangerous(path):
+        return WorktreeDifference(f"The sandbox hides {path}, because it gives access to your keys or your machine.")
+    if path.is_socket():
+        return WorktreeDifference(f"The sandbox hides the socket {path}.", SOCKET_RISK, _shorten(path))
+    if _has_socket(path):
+        return WorktreeDifference(f"The sandbox hides {path}, which has a socket.", SOCKET_RISK, _shorten(path))
+    return WorktreeDifference(f"The sandbox hides {path}.", READ_RISK, _shorten(path))
+
+
+def _has_socket(folder: Path) -> bool:
+    with suppress(OSError):  # it is a file, or cannot be listed
+        return any(entry.is_socket() for entry in islice(folder.iterdir(), PATHS_TESTED))
+    return False
+
+
+def _name_table(main_checkout: Path) -> str:
+    return f"under [{json.dumps(stored_path(str(main_checkout)), ensure_ascii=False)}] in {_shorten(projects_file())}"
 
 
 def _find_paths(text: str, main_checkout: Path) -> list[Path]:
     """Return the paths in a text that exist here and that the settings can name. A new file stands for its folder."""
-    private = [*list_private_folders(main_checkout), Path("/proc")]
     paths = []
-    for name in ABSOLUTE_PATH.findall(HOME_PREFIX.sub(lambda _: str(Path.home()), text)):
+    for name in dict.fromkeys(ABSOLUTE_PATH.findall(HOME_PREFIX.sub(lambda _: str(Path.home()), text))):
         path = Path(os.path.normpath("/" + name.lstrip("/")))
         if not os.access(path, os.F_OK):
             path = path.parent
-        real = Path(os.path.realpath(path))
-        is_private = any(real.is_relative_to(folder) or folder.is_relative_to(real) for folder in private)
-        if os.access(path, os.F_OK) and not is_private and str(real) not in REPLACED_FOLDERS:
+        if os.access(path, os.F_OK) and not is_private(path, main_checkout):
             paths.append(path)
     return list(dict.fromkeys(paths))[:PATHS_TESTED]
 
@@ -140,10 +190,6 @@ def _list_registry_files(project: Project) -> list[Path]:
 
 def _is_shared(path: Path, project: Project) -> bool:
     return any(path.is_relative_to(Path(entry).expanduser()) for entry in project.sandbox_read)
-
-
-def _is_dangerous(path: Path) -> bool:
-    return any(DANGEROUS_PATH.search(str(spelling)) for spelling in (path, path.resolve()))
 
 
 def _shorten(path: Path) -> str:

@@ -578,6 +578,10 @@ class Worktrees:
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
         self.check_progress = CheckProgress()  # of the first check worktree
 
+    def with_project(self, project: Project) -> Worktrees:
+        """Return the same worktrees with other settings."""
+        return Worktrees(self.checkout, project, self._prefix)
+
     @asynccontextmanager
     async def check_out(
         self,

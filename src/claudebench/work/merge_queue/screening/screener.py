@@ -9,14 +9,18 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from claudebench.base.machine.forge_tokens import read_withheld
+from claudebench.base.machine.project import SandboxSettings, load_sandbox_settings
 from claudebench.client.records.change import FINDING_TEXT_MAX, FINDINGS_MAX, ScreeningFinding
+from claudebench.errors import SettingsError
 from claudebench.work.merge_queue.screening.blobs import BlobSearch
 from claudebench.work.merge_queue.screening.included_values import read_included_values
 from claudebench.work.merge_queue.screening.matching import SecretMatcher
 from claudebench.work.model import fit
+from claudebench.work.worktrees.included_files import list_included
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -65,9 +69,12 @@ class ChangeScreener:
         self.is_loaded = False
 
     async def load_values(self) -> None:
-        """Read the secrets of the `.worktreeinclude` files. Earlier values are kept, as a worktree may have them."""
+        """Read the secrets of the included files. Earlier values are kept, as a worktree may have them."""
         async with self._loading:
-            paths = await self._checkout.included_files()
+            settings = SandboxSettings()
+            with suppress(SettingsError):  # the user is editing the file
+                settings = load_sandbox_settings(self._checkout.main)  # it can have gained a file since the start
+            paths = await list_included(settings, self._checkout)
             values = self._values | await asyncio.to_thread(self._read_values, paths)
             if values != self._values:
                 public = await self._find_in_target(values)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.base.machine.project import add_sandbox_hosts, projects_file
+from claudebench.base.machine.project import SandboxList, add_sandbox_entries, projects_file
 from claudebench.errors import SettingsError
 from claudebench.work.programs.sandbox.network.destinations import (
     Destination,
@@ -31,7 +31,7 @@ def allow_hosts(main_checkout: Path, entries: Iterable[str]) -> list[str]:
         saved = [str(_parse_open_entry(entry)) for entry in entries]
     except ValueError as error:
         raise SettingsError(str(error)) from None
-    add_sandbox_hosts(main_checkout, saved)
+    add_sandbox_entries(main_checkout, SandboxList.HOSTS, saved)
     return saved
 
 

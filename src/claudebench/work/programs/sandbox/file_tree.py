@@ -83,6 +83,8 @@ class SandboxFileTree:
         parent = self._find_parent(target)
         if not parent or self._is_own(parent):
             return target
+        if target.parent == self._own_folder:  # that folder is hidden, and so is its link to a neighbouring folder
+            return target
         outside = _source_of(target, parent)
         real = Path(os.path.realpath(outside))
         if real == outside:

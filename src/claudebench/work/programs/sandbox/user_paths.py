@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 REPLACED_FOLDERS = frozenset({"/", "/dev", "/proc", "/run", "/tmp"})  # noqa: S108 - only compared
 OTHER_LOGIN_FOLDERS = ("~/.local/share/opencode", "$CLAUDE_SECURESTORAGE_CONFIG_DIR")
 """Where a coding agent keeps its login, if that is not beside its settings."""
+NEIGHBOUR = re.compile(r"\.\./(\w[\w.@+-]*)/?")
+WORKTREE_NAME = re.compile(r"(check|scratch|(.*-)?t-\d+)(-\d+)?|.*\.worktrees", re.IGNORECASE)
 
 _data_dirs: set[Path] = set()
 
@@ -58,6 +61,17 @@ def is_in_checkout(entry: str) -> bool:
     return bool(parts) and not entry.startswith(("/", "~")) and ".." not in parts
 
 
+def locate_neighbour(entry: str, checkout: Path) -> Mount | None:
+    """Return the folder that an entry such as `../shared` names, and its place beside the worktrees.
+
+    Return None for any other entry, and for a name that a worktree may need.
+    """
+    match = NEIGHBOUR.fullmatch(entry)
+    if not match or WORKTREE_NAME.fullmatch(match[1]):
+        return None
+    return Mount(checkout.with_name(match[1]), Path(f"{checkout}.worktrees", match[1]))
+
+
 def read_user_mounts(project: SandboxSettings, checkout: Path) -> list[Mount]:
     """Return the mounts for the user's two lists. Raises `SettingsError` for a path that cannot be used."""
     admission = create_admission(project, (checkout,))
@@ -67,6 +81,8 @@ def read_user_mounts(project: SandboxSettings, checkout: Path) -> list[Mount]:
         for entry in entries:
             path = Path(os.path.expanduser(entry))  # noqa: PTH111 - pathlib raises for an unknown user
             mount = Mount(path, path, is_writable=setting == "sandbox_write")
+            if not mount.is_writable:
+                mount = locate_neighbour(entry, checkout) or mount
             if problem := _find_problem(mount, checkout, admission):
                 raise SettingsError(f"{entry!r} in {setting} of {projects_file()} {problem}")
             # The sandbox's own folders are at these two paths, so the user's entries appear inside them.

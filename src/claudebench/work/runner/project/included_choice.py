@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from claudebench.base.machine.project import projects_file, remember_readable
+from claudebench.base.machine.project import SandboxList, add_sandbox_entries, projects_file
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.model import list_names
 from claudebench.work.worktrees.checkout import INCLUDE_FILE
@@ -31,7 +31,7 @@ async def confirm_included_files(repository: Repository, project: Project, dialo
         for entry in undecided:
             dialogue.show(f"  {_quote(entry)}")
         if dialogue.confirm(QUESTION):
-            remember_readable(repository.checkout.main, undecided)
+            add_sandbox_entries(repository.checkout.main, SandboxList.READ, undecided)
             project = replace(project, sandbox_read=(*project.sandbox_read, *undecided))
             withheld = [entry for entry in withheld if entry not in undecided]
         else:

@@ -2,6 +2,7 @@
 
 That takes a run outside the sandbox. It needs the user's consent, unless the same commands have already passed there
 on the same files. The check worktree is recreated for it, so nothing runs that a sandbox has written.
+What the failure names has already been offered, by `difference_choice.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from claudebench.work.model import quote_output
 from claudebench.work.programs.sandbox.policy import SANDBOX_RULES
 from claudebench.work.runner.project.commands import ProjectCommands
 from claudebench.work.runner.project.sandbox_choice import describe_sandbox, may_offer_to_leave, offer_to_leave
-from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, find_clues, write_advice
+from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, advise_without_clue, find_withheld
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -65,27 +66,29 @@ class SandboxDiagnosis:
         self.has_clue = False
         if not project.sandbox:
             return False
-        refused = [refusal.entry for refusal in worktrees.network.refused.values() if refusal.can_be_allowed]
+        was_refused = any(refusal.can_be_allowed for refusal in worktrees.network.refused.values())
         async with worktrees.scratch(target) as files:
-            clues = await find_clues(files, project, failure, refused)
-        if not any(clues) and not self.is_unproven(project):
+            has_clue = was_refused or bool(await find_withheld(files, failure))
+        if not has_clue and not self.is_unproven(project):
             return False
         step = "check" if failure.command == project.check_name else "setup"
         subject = f"{step} `{failure.command}`"
         if not is_trial:
             self._dialogue.show_output(quote_output(f"The {subject} fails in the sandbox.", failure.output))
-        advice = write_advice(clues, project, self._checkout.main)
         outside = await self._run_outside(project, target, only_setup=step == "setup")
         if outside is None:
             self.suspects_sandbox = True
-            self.has_clue = any(clues)
-            suspicion = f"The sandbox may be the cause. {HOW_TO_COMPARE}\n{advice}\nThen start again."
+            self.has_clue = has_clue
+            suspicion = f"The sandbox may be the cause. {HOW_TO_COMPARE}\n{LAST_RESORT}"
             self._dialogue.show(suspicion if self.has_clue else NO_CLUE)
         elif outside.has_failed:
             self._dialogue.show("It also fails outside the sandbox.")
         else:
-            self._dialogue.show(f"The {subject} passes outside the sandbox and fails inside it.\n{advice}")
-            self._dialogue.show(f"Then type: claudebench work {ProjectCommands.of(project).options}")
+            self._dialogue.show(f"The {subject} passes outside the sandbox and fails inside it.")
+            if not has_clue:
+                self._dialogue.show(advise_without_clue(project, self._checkout.main))
+            self._dialogue.show(f"To try again, type: claudebench work {ProjectCommands.of(project).options}")
+            self._dialogue.show(LAST_RESORT)
             if not is_trial or not may_offer_to_leave(self._checkout.main, self._dialogue):
                 raise SettingsError(
                     f"the {step} fails only in the sandbox. Give it what it needs, or pass --no-sandbox"

@@ -16,7 +16,7 @@ from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, PRE_COMMIT, f
 from claudebench.work.worktrees.hooks.file_versions import update_unedited
 from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused, StagedCommit
-from claudebench.work.worktrees.sandbox_advice import find_clues, write_advice
+from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, advise_without_clue, find_withheld
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -129,9 +129,10 @@ class CommitHooks:
         """Return the message about a broken hook. If it ran in a sandbox, add what the sandbox withholds."""
         if not files.sandbox:
             return str(error)
-        clues = await find_clues(files, self._project, error.result)
-        advice = write_advice(clues, self._project, self._checkout.main)
-        return f"{error}\nThe sandbox may be the cause.\n{advice}\nThen start again."
+        withheld = await find_withheld(files, error.result)
+        advice = "\n".join(difference.describe(self._checkout.main) for difference in withheld)
+        advice = advice or advise_without_clue(self._project, self._checkout.main)
+        return f"{error}\nThe sandbox may be the cause.\n{advice}\nThen start again. {LAST_RESORT}"
 
     def _announce_once(self, text: str) -> None:
         if text not in self._announced:

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.repositories import commit_files, git, write_files
 from tests.integration.work.programs.sandbox.test_confinement import TOKEN, run, task
 
-from claudebench.base.machine.project import Project, remember_readable
+from claudebench.base.machine.project import Project, SandboxList, add_sandbox_entries
 from claudebench.errors import SettingsError
 from claudebench.work.presets.claude_code.sandbox import find_needs
 from claudebench.work.presets.sandbox.user_files import mount_user_files
@@ -81,7 +81,7 @@ async def test_a_committed_link_reveals_nothing(backlog: Backlog, shop: Path, la
     """A hook reads no secret if the repository replaces a path of the user's setup with a link."""
     commit_script(shop, LAYOUTS[layout])
     if layout == "an included link":
-        remember_readable(shop, [".env"])
+        add_sandbox_entries(shop, SandboxList.READ, [".env"])
     await backlog.add("echo new > result")
     await backlog.work("--sandbox")
     assert backlog.read("result") == "new"
