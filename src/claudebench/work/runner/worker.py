@@ -6,7 +6,7 @@ import asyncio
 import logging
 import secrets
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -45,6 +45,7 @@ from claudebench.work.runner.workspace_status import follow_workspace
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
 
+    from claudebench.base.machine.project import Project
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.types import Task
     from claudebench.client.records.change import CheckResult
@@ -93,6 +94,14 @@ class WorkerPlan:
     budget: str | None = None
     repair_task: str | None = None
     until_empty: bool = False
+
+
+class ProjectChanged(Exception):
+    """Raised when the user changes the settings after the first check. The worker is then opened again with them."""
+
+    def __init__(self, project: Project) -> None:
+        super().__init__()
+        self.project = project
 
 
 class RunningAttempts:
@@ -316,7 +325,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, view: ProgressView) 
     """
     async with client, AsyncExitStack() as opened:
         failure_before_run = await _find_last_failure(client)  # this also fails early if the server is unreachable
-        worker = await opened.enter_async_context(open_worker(client, plan, view))
+        worker = await _open_for_backlog(opened, client, plan, view)
         programs = worker.programs
         loop = worker.loop
 
@@ -347,6 +356,18 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, view: ProgressView) 
         # The run has succeeded unless a task has failed since it began.
         last_failure = await _find_last_failure(client)
         return last_failure is None or last_failure == failure_before_run
+
+
+async def _open_for_backlog(
+    opened: AsyncExitStack, client: AsyncClient, plan: WorkerPlan, view: ProgressView
+) -> ProgramWorker:
+    """Open a worker in `opened`. Each of its parts holds the project, so other settings need a new worker."""
+    while True:
+        try:
+            return await opened.enter_async_context(open_worker(client, plan, view))
+        except ProjectChanged as change:
+            assert plan.worktrees
+            plan = replace(plan, worktrees=plan.worktrees.with_project(change.project))
 
 
 def _create_program_runner(client: AsyncClient, plan: WorkerPlan, emit: Emit) -> ProgramRunner:
@@ -432,9 +453,11 @@ async def _run_first_check(
         series = await _verify_queue(runner, plan, view)
     except TargetFails as error:
         if plan.choice:
+            if await plan.choice.offer_differences(error, plan.worktrees):
+                raise ProjectChanged(plan.choice.project) from None
             await plan.choice.rule_out_sandbox(error, plan.worktrees, creates_repair_task=plan.repair_task == "")
         if plan.repair_task is None:
-            runner.pause(error)
+            runner.pause(plan.choice.differences.qualify(error) if plan.choice else error)
             if plan.choice:
                 plan.choice.explain_failure()
         else:

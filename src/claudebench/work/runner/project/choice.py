@@ -37,9 +37,10 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.repository import open_repository
-from claudebench.work.model import list_names
+from claudebench.work.model import list_names, quote_output
 from claudebench.work.runner.project.agent_help import AgentHelp
 from claudebench.work.runner.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
+from claudebench.work.runner.project.difference_choice import DifferenceChoice
 from claudebench.work.runner.project.folder_lock import hold_project_folder
 from claudebench.work.runner.project.included_choice import confirm_included_files
 from claudebench.work.runner.project.network_choice import NetworkChoice
@@ -104,6 +105,7 @@ class ProjectChoice:
     saved: Project | None
     diagnosis: SandboxDiagnosis
     network: NetworkChoice
+    differences: DifferenceChoice
     ci: CiComparer
     ci_note: CiNote
     trial: CheckedCommit | None = None
@@ -141,6 +143,17 @@ class ProjectChoice:
         is_first_save = not self.saved or not self.saved.verified
         if is_first_save and not scripts and not self.project.team_digest:
             self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
+
+    async def offer_differences(self, failure: TargetFails, worktrees: Worktrees) -> bool:
+        """After the first check has failed, offer what a worktree lacks. Return whether `project` has changed."""
+        if self.trial and self.trial.result.has_failed:  # the offers were made after the trial
+            return False
+        introduction = quote_output(f"`{failure.check.command}` fails in a new worktree.", failure.check.output)
+        changed = await self.differences.offer(worktrees, failure.commit, failure.check, introduction=introduction)
+        if changed:
+            self.project = changed
+            self.trial = None
+        return changed is not None
 
     async def rule_out_sandbox(self, failure: TargetFails, worktrees: Worktrees, *, creates_repair_task: bool) -> None:
         """Raise `SettingsError` if the sandbox has caused a failure. Before a repair task, a suspicion is enough."""
@@ -198,6 +211,7 @@ class ProjectChooser:
         self._landing = LandingSeries(self._repository, client, view.emit)  # only for reading
         self._diagnosis = SandboxDiagnosis(self._repository, dialogue)
         self._network = NetworkChoice(self._repository, dialogue, takes_issues=options.takes_issues)
+        self._differences = DifferenceChoice(self._repository, dialogue)
 
     async def choose(self) -> ProjectChoice:
         """Return the settings for this run, and close the client.
@@ -453,6 +467,7 @@ class ProjectChooser:
             agent=self._agent,
             diagnosis=self._diagnosis,
             network=self._network,
+            differences=self._differences,
         )
 
     def _create_choice(
@@ -468,6 +483,7 @@ class ProjectChooser:
             self._saved,
             self._diagnosis,
             self._network,
+            self._differences,
             self._repository.ci,
             note,
             trial,

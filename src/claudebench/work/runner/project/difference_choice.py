@@ -44,18 +44,25 @@ class DifferenceChoice:
         self._introduction = ""
 
     async def offer(
-        self, worktrees: Worktrees, commit: str, failure: CheckResult, *, introduction: str = ""
+        self,
+        worktrees: Worktrees,
+        commit: str,
+        failure: CheckResult,
+        *,
+        introduction: str = "",
+        may_open_sandbox: bool = True,
     ) -> Project | None:
         """Return the project with what the user has accepted, possibly with another setup. Return None for nothing.
 
         `worktrees` has run the commands on `commit`. `introduction` is shown before the first question, if any.
+        Without `may_open_sandbox`, only `.env` files and neighbouring folders are offered.
         """
         self._introduction = introduction
         project = worktrees.project
         listing = await self._checkout.git.run("ls-tree", "-r", "-z", "--name-only", commit)
         tracked = set(listing.split("\0"))
         differences = await find_neighbours(self._checkout, project, commit, tracked, failure.output)
-        if project.sandbox:
+        if project.sandbox and may_open_sandbox:
             async with worktrees.scratch(commit) as files:
                 differences += await find_withheld(files, failure)
         for difference in differences:

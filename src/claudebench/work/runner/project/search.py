@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from claudebench.work.runner.project.agent_answer import StepsFile
     from claudebench.work.runner.project.agent_help import AgentHelp, CommandProposal
     from claudebench.work.runner.project.dialogue import ProjectDialogue
+    from claudebench.work.runner.project.difference_choice import DifferenceChoice
     from claudebench.work.runner.project.network_choice import NetworkChoice
     from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis
     from claudebench.work.worktrees.checkout import Checkout
@@ -98,6 +99,7 @@ class CommandSearch:
         agent: AgentHelp,
         diagnosis: SandboxDiagnosis,
         network: NetworkChoice,
+        differences: DifferenceChoice,
     ) -> None:
         self._checkout = checkout
         self.project = project
@@ -107,6 +109,7 @@ class CommandSearch:
         self._agent = agent
         self._diagnosis = diagnosis
         self._network = network
+        self._differences = differences
         self._may_run_code = False  # whether the user has let the agent work without a sandbox
         self._screener = ChangeScreener(checkout, commit)
         self._log_path = checkout.common_dir / "claudebench-trial.log"
@@ -180,10 +183,15 @@ class CommandSearch:
             return trial
         self._dialogue.show_output(quote_output(f"{trial.verdict}.", result.output))
         self._dialogue.show(f"The whole output is in {self._log_path}")
+        if not returns_to_agent and await self._network.offer_refused(worktrees):
+            return await self.try_commands(commands, derivation)
+        changed = await self._differences.offer(worktrees, self.commit, result, may_open_sandbox=not returns_to_agent)
+        if changed:
+            self.project = changed
+            commands = msgspec.structs.replace(commands, setup=changed.setup)
+            return await self.try_commands(commands, derivation, returns_to_agent=returns_to_agent)
         if returns_to_agent:
             return trial
-        if await self._network.offer_refused(worktrees):
-            return await self.try_commands(commands, derivation)
         if await self._diagnosis.examine(worktrees, self.commit, result, is_trial=True):
             self.project = msgspec.structs.replace(self.project, sandbox=False, sandbox_by_default=False)
             return await self.try_commands(commands, derivation)

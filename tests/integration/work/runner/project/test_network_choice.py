@@ -140,7 +140,7 @@ async def test_a_refused_port_is_not_opened_by_enter(user: ScriptedUser, backlog
     await user.work("", "n", check=fetch(f"localhost:{port}"))
 
     assert user.screen.count("test that copy instead of the change") == 1
-    assert f"type: claudebench sandbox allow localhost:{port}" in user.screen
+    assert f"development server: claudebench sandbox allow localhost:{port}" in user.screen
     assert not load_sandbox_settings(backlog.shop).sandbox_hosts
 
 

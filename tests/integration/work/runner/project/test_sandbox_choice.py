@@ -71,26 +71,21 @@ async def test_a_repository_cannot_set_the_sandbox(user: ScriptedUser) -> None:
 
 
 @pytest.mark.needs("bwrap")
-async def test_the_proposed_lines_make_a_guess_pass(
+async def test_what_is_withheld_is_offered(
     user: ScriptedUser, backlog: Backlog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They name what is hidden, but no key, and no other check is offered."""
+    """A hidden path and a variable take one key each, and the guess then passes. Keys are not offered."""
     monkeypatch.setenv("SHOP_TOKEN", "swordfish")
     (backlog.home / "prices").touch()
     (backlog.home / ".ssh").mkdir()
     commit_files(backlog.shop, {"Makefile": "test:\n\t: ~/.ssh/id /bin/sh; cat ~/prices && test $$SHOP_TOKEN\n"})
     remember_sandbox(backlog.shop, is_on=True)
-    with pytest.raises(SettingsError, match="the check fails only in the sandbox"):
-        await user.start("y")
+    await user.start("y", "y", "y")
 
-    assert "`make test` passes outside the sandbox and fails inside it" in user.screen
-    assert '"SHOP_TOKEN"]\nAs a last resort, pass --no-sandbox.' in user.screen
-    lines = [line.strip() for line in user.screen.splitlines() if " = " in line]
-    assert lines == ['sandbox_read = ["~/prices"]', 'sandbox_variables = ["SHOP_TOKEN"]']
-    for line in lines:
-        set_line(line)
-    await user.start()
-    assert user.saved_check == "make test"
+    saved = load(backlog.shop)
+    assert saved
+    assert (saved.check, saved.sandbox_read, saved.sandbox_variables) == ("make test", ("~/prices",), ("SHOP_TOKEN",))
+    assert ".ssh, because it gives access to your keys" in user.screen
 
 
 @pytest.mark.needs("bwrap")
@@ -99,7 +94,7 @@ async def test_nothing_runs_outside_without_consent(user: ScriptedUser, backlog:
     (backlog.home / "prices").touch()
     remember_sandbox(backlog.shop, is_on=True)
     with pytest.raises(SettingsError, match="the setup failed"):
-        await user.start("n", setup=NEEDS_PRICES, check="")
+        await user.start("n", "n", setup=NEEDS_PRICES, check="")
     with pytest.raises(SettingsError, match="no repair was started"):
         await user.work(check=NEEDS_PRICES, repair="")
 
@@ -119,7 +114,7 @@ async def test_only_a_clue_blames_the_sandbox_for_a_guess(
     commit_files(backlog.shop, {"Makefile": f"test:\n\t{script}\n"})
     remember_sandbox(backlog.shop, is_on=True)
     with pytest.raises(EOFError):
-        await user.start("n", "")
+        await user.start(*(["n", "n", ""] if has_clue else ["n", ""]))
 
     assert "ANTHROPIC_API_KEY" not in user.screen
     assert ("The sandbox may be the cause" in user.screen) is has_clue
@@ -187,9 +182,8 @@ async def test_a_broken_hook_names_what_is_hidden(
     await backlog.add("echo new > new")
     await user.work(check="")
 
-    line = 'sandbox_read = ["~/words"]'
-    assert line in capsys.readouterr().out
-    set_line(line)
+    assert 'add "~/words" to sandbox_read' in capsys.readouterr().out
+    set_line('sandbox_read = ["~/words"]')
     await user.work()
     assert backlog.landed == ["t-1"]
 
