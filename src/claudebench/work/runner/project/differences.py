@@ -11,6 +11,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.base.machine.project import is_script
 from claudebench.work.programs.sandbox.user_paths import locate_neighbour
 from claudebench.work.worktrees.directory import named_files, select_manifests
 from claudebench.work.worktrees.included_files import list_included
@@ -34,7 +35,6 @@ PARENT_PATH = r"(\.\./)+[A-Za-z0-9_][A-Za-z0-9_.@+-]*"  # in the syntax of both 
 ENV_FILE = re.compile(r"(\w[\w.@+-]*/)*\.env(\.local|\.test|\.test\.local|\.testing)?")
 """The files that tests read. `.env.production` and the like are never offered."""
 EXAMPLE_SUFFIXES = (".example", ".sample", ".template", ".dist")
-SCRIPT_START = "set -e\n"
 
 
 class IgnoredEnvFile(NamedTuple):
@@ -50,8 +50,8 @@ class IgnoredEnvFile(NamedTuple):
     def add_copy(self, project: Project) -> str:
         """Return the project's setup, with a first step that copies the example."""
         copy = self._write_copy(project)
-        if project.setup.startswith(SCRIPT_START):
-            return project.setup.replace(SCRIPT_START, f"{SCRIPT_START}{copy}\n", 1)
+        if is_script(project.setup):
+            return f"{copy}\n{project.setup}"
         return f"{copy} && {project.setup}" if project.setup else copy
 
     def remove_copy(self, project: Project) -> str:

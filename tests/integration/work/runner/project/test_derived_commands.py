@@ -332,3 +332,14 @@ async def test_the_recipe_gives_each_check_a_private_database(
 
     assert backlog.landed == ["t-2"]
     assert not any(map(os.path.exists, (backlog.home / "servers").read_text().split()))
+
+
+async def test_a_difference_is_offered_before_the_agent_gets_the_failure(user: ScriptedUser, backlog: Backlog) -> None:
+    """The copy of the example joins its script, and it runs only once."""
+    commit_files(backlog.shop, {".gitignore": ".env\n", ".env.example": ""})
+    (backlog.shop / ".env").touch()
+    user.program = ScriptedAgent("echo run >> ~/runs; " + answer(setup="true\ncat .env"))
+    choice = await user.start(ALLOW, RUN, ENTER, ENTER)
+
+    assert choice.project.setup == "cp .env.example .env\ntrue\ncat .env"
+    assert (backlog.home / "runs").read_text() == "run\n"

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.repositories import commit_files, git, write_files
+from tests.integration.work.programs.sandbox.test_confinement import run, task
 
-from claudebench.base.machine.project import Project, SandboxList, add_sandbox_entries, load, load_sandbox_settings
+from claudebench.base.machine.project import Project, load, load_sandbox_settings
 from claudebench.errors import SettingsError
 from claudebench.work.runner.project.differences import IgnoredEnvFile
 
@@ -115,13 +116,12 @@ async def test_a_neighbour_reaches_the_check_and_tasks(
 
 
 @pytest.mark.needs("bwrap")
-async def test_a_neighbour_works_below_a_readable_folder(user: ScriptedUser, backlog: Backlog) -> None:
+async def test_a_neighbour_works_below_a_readable_folder(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:
     """That is the case for a checkout in `/opt` or `/usr/src`, where the sandbox covers the worktrees' folder."""
-    write_files(backlog.shop.parent, {"shared/prices": "20"})
-    add_sandbox_entries(backlog.shop, SandboxList.READ, [str(backlog.home.parent), "../shared"])
-    choice = await user.start(check=READS_SHARED, is_sandboxed=True)
-    assert choice.trial
-    assert choice.trial.result.output == "20"
+    write_files(backlog.shop.parent, {"shared/prices": "20", "elsewhere/file": ""})
+    monkeypatch.setenv("HOME", str(backlog.shop.parent / "elsewhere"))
+    async with task(backlog.shop, sandbox_read=(str(backlog.shop.parent), "../shared")) as worktree:
+        assert await run(worktree, READS_SHARED) == "20"
 
 
 async def test_without_a_terminal_the_neighbour_is_named(
@@ -165,7 +165,7 @@ async def test_a_socket_needs_an_explicit_yes(user: ScriptedUser, backlog: Backl
     ("setup", "expected"),
     [
         ("uv sync", "cp ../.env.dist ../.env && uv sync"),
-        ("set -e\nuv sync\n", "set -e\ncp ../.env.dist ../.env\nuv sync\n"),
+        ("uv sync\nmake", "cp ../.env.dist ../.env\nuv sync\nmake"),
     ],
 )
 async def test_the_copy_is_the_first_step_of_a_setup(setup: str, expected: str) -> None:
