@@ -44,8 +44,8 @@ async def check_commit(
 ) -> CheckResult:
     """Bring a check worktree to a commit, set it up if necessary, and run the check.
 
-    A setup or check that changes a tracked file has failed, except for the `RewrittenFiles`. A pass with `is_target`
-    replaces that list. Checks with the same `start_line` start together, however long their setups take.
+    A setup or check that changes a tracked file has failed, except for the `RewrittenFiles`. A check with `is_target`
+    updates that list. Checks with the same `start_line` start together, however long their setups take.
 
     Raises:
         CheckAborted: a future of `abort_on` was done before the check had ended. Only the check's command is aborted:
@@ -99,11 +99,10 @@ async def _judge(
     differences = await tracked.compare()
     changed = [file.path for file in differences if file.is_modified]
     rewritten = RewrittenFiles(files.checkout, files.project)
-    if is_target and result and not result.has_failed:
-        rewritten.replace(changed)
-        unexpected = []
-    else:
-        unexpected = sorted(set(changed) - rewritten.read())
+    if is_target and result:
+        # A failed check may have ended before its build. Its rewrites still count, so that a repair can land.
+        rewritten.replace({*changed, *rewritten.read()} if result.has_failed else changed)
+    unexpected = sorted(set(changed) - rewritten.read())
     has_changed_submodule = any(file.is_submodule for file in differences)
     if unexpected or has_changed_submodule or select_manifests(changed, files.project):
         files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have

@@ -50,6 +50,14 @@ async def test_a_change_cannot_add_a_file(shop: Shop, *, is_repair: bool) -> Non
     assert shop.repository.checker.rewritten.read() == {"b.txt"}
 
 
+async def test_a_failing_target_can_be_repaired(shop: Shop) -> None:
+    """What its failed check has rewritten does not fail the repair."""
+    target = commit_files(shop.path, {"build.sh": f"{STAMP}false"})
+    worktrees = start_worker(shop)
+    assert (await worktrees.run_trial(target)).has_failed
+    assert not (await worktrees.run_check(shop.commit_on(target, {"build.sh": STAMP}))).has_failed
+
+
 async def test_the_list_follows_the_target(shop: Shop) -> None:
     """A target that begins to rewrite a file evicts no change, and one that is fixed ends the exception."""
     commit_files(shop.path, {"build.sh": ""})
