@@ -437,7 +437,7 @@ def _choose_project(
     chooser = ProjectChooser(
         checkout,
         ProjectOptions(
-            options.setup,
+            options.setup and options.setup.strip(),
             options.check,
             options.remote,
             may_repair=options.repair is not None,

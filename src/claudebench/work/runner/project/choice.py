@@ -39,6 +39,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.repository import open_repository
 from claudebench.work.model import list_names, quote_output
 from claudebench.work.runner.project.agent_help import AgentHelp
+from claudebench.work.runner.project.agent_prompt import SearchWishes
 from claudebench.work.runner.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
 from claudebench.work.runner.project.difference_choice import DifferenceChoice
 from claudebench.work.runner.project.folder_lock import hold_project_folder
@@ -399,7 +400,7 @@ class ProjectChooser:
         self._project = replace(self._project, unconfirmed=False)
         search = self._create_search(target, ci)
         may_repair = self._options.may_repair and self._options.check != ASK
-        trial = await search.run(self._options.setup, may_repair=may_repair)
+        trial = await search.run(SearchWishes(self._options.setup, may_repair))
         # A guess that nobody has seen is no choice, so the next start on a terminal offers the agent.
         is_settled = self._dialogue.is_interactive or trial.derivation
         choice = self._conclude(search, trial, CiNote(trial.account, ci.digest if is_settled else ""))
@@ -455,7 +456,7 @@ class ProjectChooser:
         return tips.target
 
     def _with_setup_option(self, commands: ProjectCommands) -> ProjectCommands:
-        return commands if self._options.setup is None else replace(commands, setup=self._options.setup.strip())
+        return commands if self._options.setup is None else replace(commands, setup=self._options.setup)
 
     def _create_search(self, target: str, ci: CiDefinition) -> CommandSearch:
         return CommandSearch(

@@ -20,7 +20,7 @@ from claudebench.work.merge_queue.ci.comparison import compare
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
 from claudebench.work.model import OUTPUT_LINES_SHOWN, SHORT_BYTES_MAX, fit, list_names, quote_output
 from claudebench.work.runner.project.agent_help import DerivationRequest, NoProposal
-from claudebench.work.runner.project.agent_prompt import describe_earlier_try, write_instructions
+from claudebench.work.runner.project.agent_prompt import SearchWishes, describe_earlier_try, write_instructions
 from claudebench.work.runner.project.commands import ProjectCommands
 from claudebench.work.runner.project.dialogue import CommandsVerdict, NextStep
 from claudebench.work.worktrees.check_summary import NO_TESTS
@@ -114,48 +114,46 @@ class CommandSearch:
         self._screener = ChangeScreener(checkout, commit)
         self._log_path = checkout.common_dir / "claudebench-trial.log"
 
-    async def run(self, setup: str | None, *, may_repair: bool) -> CommandTrial:
+    async def run(self, wishes: SearchWishes) -> CommandTrial:
         """Return the trial of the chosen commands. It can be a failure if the user accepts failing commands.
-
-        `setup` replaces the setup that is found. With `may_repair`, a failing guess is accepted.
 
         Raises:
             SettingsError: there is no terminal, and nothing passes.
         """
         if not self._dialogue.is_interactive:
-            return await self._choose_unattended(setup, may_repair=may_repair)
+            return await self._choose_unattended(wishes)
         is_derived = bool(self.ci.files) and self._agent.is_available
-        trial = await self._derive(setup=setup) if is_derived else None
+        trial = await self._derive(wishes) if is_derived else None
         if not trial:
-            trial = await self._try_guess(setup, must_ask=is_derived and not self.project.sandbox)
-        if trial and trial.result.has_failed and may_repair and not self._compare(trial).lacks_tests:
+            trial = await self._try_guess(wishes.setup, must_ask=is_derived and not self.project.sandbox)
+        if trial and trial.result.has_failed and wishes.may_repair and not self._compare(trial).lacks_tests:
             return trial
         return await self._let_user_choose(trial)
 
-    async def _choose_unattended(self, setup: str | None, *, may_repair: bool) -> CommandTrial:
+    async def _choose_unattended(self, wishes: SearchWishes) -> CommandTrial:
         if self.ci.files and self._agent.is_available:
-            trial = await self._derive(setup=setup) if self.project.sandbox else None
+            trial = await self._derive(wishes) if self.project.sandbox else None
             if trial:
                 show_coverage(self._dialogue, self._compare(trial))
             if not self.project.sandbox:
                 problem = "Without a terminal, an agent derives the commands from CI only in the sandbox"
             elif not trial:
                 problem = "No commands were derived from CI"
-            elif trial.result.has_failed and not may_repair:
+            elif trial.result.has_failed and not wishes.may_repair:
                 problem = "The derived commands fail"
             elif self._compare(trial).lacks_tests:
                 problem = "The derived commands leave out tests, which needs your yes on a terminal"
             else:
                 return trial
             self._dialogue.show(f"{problem}. A guess is tried instead.")
-        trial = await self._try_guess(setup)
+        trial = await self._try_guess(wishes.setup)
         if not trial:
             raise SettingsError(
                 f"there is no check. {HOW_TO_CHOOSE}. In a monorepo, start in the project's folder. "
                 "To land work unchecked, pass --check ''"
             )
         show_coverage(self._dialogue, self._compare(trial))
-        if trial.result.has_failed and not may_repair:
+        if trial.result.has_failed and not wishes.may_repair:
             raise SettingsError(
                 f"these commands were only a guess, and are not saved. {HOW_TO_CHOOSE}. If they are right, add --repair"
             )
@@ -253,23 +251,21 @@ class CommandSearch:
             self._dialogue.show("The guess may be wrong, so this says nothing about your project.")
         return trial
 
-    async def _derive(
-        self, earlier: CommandTrial | None = None, wish: str = "", *, setup: str | None = None
-    ) -> CommandTrial | None:
+    async def _derive(self, wishes: SearchWishes, earlier: CommandTrial | None = None) -> CommandTrial | None:
         """Return the trial of the agent's last proposal, or None if there is none that may run.
 
-        The agent gets the `earlier` trial, the user's `wish`, and then the failure of each of its proposals.
+        The agent gets the `earlier` trial, and then the failure of each of its proposals.
         """
         if not self._obtain_consent():
             return None
         trial = None
         for runs_left in reversed(range(AGENT_RUNS_MAX)):
-            proposal = await self._ask_agent(trial or earlier, wish, setup)
+            proposal = await self._ask_agent(wishes, trial or earlier)
             if not proposal:
                 break
             commands = proposal.answer.commands
-            if setup is not None:
-                commands = msgspec.structs.replace(commands, setup=setup)
+            if wishes.setup is not None:
+                commands = msgspec.structs.replace(commands, setup=wishes.setup)
             is_repeat = bool(trial and trial.commands == commands)
             if is_repeat:  # the agent blames the project or the machine
                 self._show_explanation(proposal.explanation)
@@ -293,14 +289,14 @@ class CommandSearch:
             self._may_run_code = self._dialogue.confirm("Allow that?")
         return bool(self.project.sandbox) or self._may_run_code
 
-    async def _ask_agent(self, earlier: CommandTrial | None, wish: str, setup: str | None) -> CommandProposal | None:
+    async def _ask_agent(self, wishes: SearchWishes, earlier: CommandTrial | None) -> CommandProposal | None:
         name = self._agent.name
-        request = DerivationRequest(self.commit, self.ci, write_instructions(self.ci, wish=wish, setup=setup))
+        request = DerivationRequest(self.commit, self.ci, write_instructions(self.ci, wishes))
         if earlier:
             self._dialogue.show(f"{name} revises the commands (up to {self._agent.limits}).")
             earlier_try = describe_earlier_try(earlier.verdict, earlier.result.output)
             request = request._replace(
-                prompt=write_instructions(self.ci, earlier_try, wish=wish, setup=setup),
+                prompt=write_instructions(self.ci, wishes, earlier_try),
                 commands=earlier.commands,
                 steps=earlier.derivation.steps if earlier.derivation else None,
             )
@@ -375,7 +371,7 @@ class CommandSearch:
             return await self.try_commands(trial.commands, trial.derivation)
         if step is NextStep.ASK_AGENT:
             wish = self._dialogue.ask("What should be different? (Enter for nothing)") if trial else ""
-            return await self._derive(trial, wish)
+            return await self._derive(SearchWishes(text=wish), trial)
         return await self._try_edited(trial)
 
     def _ask_for_step(self, trial: CommandTrial | None, earlier_pass: CommandTrial | None) -> NextStep:

@@ -45,6 +45,7 @@ PROJECT = {
     "Makefile": "test:\n\t@echo 3 passed\n",
 }
 CHECK = "export SHOP_MODE=local\ncmp model schema\nmake test"
+FAILING_CHECK = f"false\n{CHECK}"
 RUN_STEPS = {"1": "cmp model schema", "2": "make test"}
 BROWSER = {"steps": [3], "name": "e2e", "reason": "needs a browser login", "tests": False}
 
@@ -163,6 +164,15 @@ async def test_an_agent_that_keeps_failing_commands_is_not_paid_again(user: Scri
 
     assert (backlog.home / "runs").read_text() == "run\nrun\n"
     assert "claude keeps the commands.\n  | CI is red.\n" in user.screen
+
+
+async def test_a_failing_step_is_kept_only_for_a_repair(user: ScriptedUser) -> None:
+    """Otherwise the agent is told to leave it out, so that work can land."""
+    script = f"case $(cat) in *'fails already'*) {answer()};; *) {answer(FAILING_CHECK)};; esac"
+    user.program = ScriptedAgent(script)
+
+    assert (await user.start(ALLOW, RUN, may_repair=True)).project.check == FAILING_CHECK
+    assert (await user.start(ALLOW, RUN, ENTER)).project.check == CHECK
 
 
 async def test_the_user_can_ask_for_other_commands(user: ScriptedUser) -> None:
