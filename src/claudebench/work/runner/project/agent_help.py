@@ -123,12 +123,18 @@ class AgentHelp:
             try:
                 answer = _read_answer(files)
             except ValueError as error:
-                reason = " ".join((ending.obstacle or str(error)).split())[:PROBLEM_CHARACTERS_MAX]
-                message = f"{self.name} has proposed no usable commands: {reason}"
-                self._programs.rotate(-1)
-                raise NoProposal(message) from None
+                raise self._give_up(ending.obstacle or str(error)) from None
         commands = msgspec.structs.replace(answer.commands, directory=directory)
-        return CommandProposal(answer._replace(commands=commands), ending.obstacle or ending.last_message)
+        if ending.obstacle and commands == request.commands:  # it was stopped before it had written anything
+            raise self._give_up(ending.obstacle)
+        return CommandProposal(answer._replace(commands=commands), ending.last_message)
+
+    def _give_up(self, reason: str) -> NoProposal:
+        """Return the error for a run without a proposal, and switch to the next agent."""
+        reason = " ".join(reason.split())[:PROBLEM_CHARACTERS_MAX]
+        error = NoProposal(f"{self.name} has proposed no usable commands: {reason}")
+        self._programs.rotate(-1)
+        return error
 
     @asynccontextmanager
     async def _temporary_task(self, description: str) -> AsyncIterator[str]:

@@ -79,8 +79,12 @@ Write the files early, because you have about 25 tool calls. Then run `sh -e {AN
 project or commit, and call no tool for tasks. End with one sentence."""
 LEAVE_OUT_FAILURES = """\
 A step may fail although nothing was changed, for example because a newer linter is stricter. No work could land then. \
-So leave out the smallest part that fails, and begin its reason with "fails already"."""
+Unless it only lacks something that the user has, leave out the smallest part that fails, and begin its reason with \
+"fails already"."""
 KEEP_FAILURES = "If a step fails because of a bug in the project, keep it. Another agent will fix the project."
+SAVED_COMMANDS = f"""\
+{ANSWER_FOLDER} has the commands that are in use. The user may have edited them. Keep what still fits, bring them up to \
+date with CI, and try again what they leave out."""
 CORRECTION = "Your answer in {folder} cannot be used yet: {problem}. Correct it, and end with one sentence."
 
 
@@ -99,7 +103,7 @@ class SearchWishes(NamedTuple):
 
 
 def write_instructions(ci: CiDefinition, wishes: SearchWishes, earlier_try: str = "") -> str:
-    """Return the agent's prompt. `earlier_try` comes from `describe_earlier_try`."""
+    """Return the agent's prompt. `earlier_try` describes the commands in the answer's folder, if there are any."""
     sections = [INSTRUCTIONS, KEEP_FAILURES if wishes.may_repair else LEAVE_OUT_FAILURES]
     if wishes.setup is not None:
         sections.append(f"The user has chosen the setup. Write exactly this into setup.sh:\n{wishes.setup}")

@@ -459,11 +459,14 @@ class ProjectChooser:
         return commands if self._options.setup is None else replace(commands, setup=self._options.setup)
 
     def _create_search(self, target: str, ci: CiDefinition) -> CommandSearch:
+        saved = self._saved
+        is_reusable = saved and saved.check and saved.directory == self._project.directory
         return CommandSearch(
             self._checkout,
             self._project,
             target,
             ci,
+            saved=ProjectCommands.of(saved) if saved and is_reusable else None,
             dialogue=self._dialogue,
             agent=self._agent,
             diagnosis=self._diagnosis,

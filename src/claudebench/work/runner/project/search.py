@@ -20,7 +20,12 @@ from claudebench.work.merge_queue.ci.comparison import compare
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
 from claudebench.work.model import OUTPUT_LINES_SHOWN, SHORT_BYTES_MAX, fit, list_names, quote_output
 from claudebench.work.runner.project.agent_help import DerivationRequest, NoProposal
-from claudebench.work.runner.project.agent_prompt import SearchWishes, describe_earlier_try, write_instructions
+from claudebench.work.runner.project.agent_prompt import (
+    SAVED_COMMANDS,
+    SearchWishes,
+    describe_earlier_try,
+    write_instructions,
+)
 from claudebench.work.runner.project.commands import ProjectCommands
 from claudebench.work.runner.project.dialogue import CommandsVerdict, NextStep
 from claudebench.work.worktrees.check_summary import NO_TESTS
@@ -85,6 +90,7 @@ class CommandTrial(NamedTuple):
 class CommandSearch:
     """One search for the commands of `project`. Trials run on `commit`, the target's tip, whose CI is `ci`.
 
+    An agent starts from the `saved` commands, so that the user's edits are not lost.
     `project` changes if the user switches the sandbox off after a trial.
     """
 
@@ -95,6 +101,7 @@ class CommandSearch:
         commit: str,
         ci: CiDefinition,
         *,
+        saved: ProjectCommands | None,
         dialogue: ProjectDialogue,
         agent: AgentHelp,
         diagnosis: SandboxDiagnosis,
@@ -105,6 +112,7 @@ class CommandSearch:
         self.project = project
         self.commit = commit
         self.ci = ci
+        self._saved = saved
         self._dialogue = dialogue
         self._agent = agent
         self._diagnosis = diagnosis
@@ -126,7 +134,7 @@ class CommandSearch:
         trial = await self._derive(wishes) if is_derived else None
         if not trial:
             trial = await self._try_guess(wishes.setup, must_ask=is_derived and not self.project.sandbox)
-        if trial and trial.result.has_failed and wishes.may_repair and not self._compare(trial).lacks_tests:
+        if trial and trial.result.has_failed and wishes.may_repair and not trial.derivation:
             return trial
         return await self._let_user_choose(trial)
 
@@ -291,7 +299,8 @@ class CommandSearch:
 
     async def _ask_agent(self, wishes: SearchWishes, earlier: CommandTrial | None) -> CommandProposal | None:
         name = self._agent.name
-        request = DerivationRequest(self.commit, self.ci, write_instructions(self.ci, wishes))
+        prompt = write_instructions(self.ci, wishes, SAVED_COMMANDS if self._saved else "")
+        request = DerivationRequest(self.commit, self.ci, prompt, self._saved)
         if earlier:
             self._dialogue.show(f"{name} revises the commands (up to {self._agent.limits}).")
             earlier_try = describe_earlier_try(earlier.verdict, earlier.result.output)

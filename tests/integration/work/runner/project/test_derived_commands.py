@@ -171,7 +171,7 @@ async def test_a_failing_step_is_kept_only_for_a_repair(user: ScriptedUser) -> N
     script = f"case $(cat) in *'fails already'*) {answer()};; *) {answer(FAILING_CHECK)};; esac"
     user.program = ScriptedAgent(script)
 
-    assert (await user.start(ALLOW, RUN, may_repair=True)).project.check == FAILING_CHECK
+    assert (await user.start(ALLOW, RUN, "u", may_repair=True)).project.check == FAILING_CHECK
     assert (await user.start(ALLOW, RUN, ENTER)).project.check == CHECK
 
 
@@ -232,6 +232,17 @@ async def test_a_change_of_ci_is_offered_once(user: ScriptedUser, backlog: Backl
 
     await user.start()
     assert user.screen == "left out of CI: make lint (not accounted for), e2e (needs a browser login)\n"
+
+
+async def test_the_agent_starts_from_the_saved_commands(user: ScriptedUser, backlog: Backlog) -> None:
+    """So the user's edits outlast a new derivation."""
+    await user.start(ALLOW, RUN, ENTER)
+    find_script(backlog.shop, CommandRole.CHECK).write_text(f"echo edited\n{CHECK}")
+    user.program = ScriptedAgent(f"echo 'echo new' >> {ANSWER_FOLDER}/check.sh")
+
+    await user.start(ALLOW, RUN, "y", check="ask")
+
+    assert user.saved_check == f"echo edited\n{CHECK}\necho new"
 
 
 async def test_typed_commands_end_the_agents_account(user: ScriptedUser) -> None:
