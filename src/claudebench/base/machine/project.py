@@ -7,8 +7,8 @@ names.
 
 from __future__ import annotations
 
-import hashlib
 import re
+import secrets
 import shlex
 from contextlib import contextmanager, suppress
 from enum import StrEnum
@@ -134,6 +134,11 @@ def is_script(command: str) -> bool:
     return "\n" in command
 
 
+def to_script(command: str) -> str:
+    """Return a command as a script, even if it has only one line."""
+    return command if is_script(command) else f"set -e\n{command}"
+
+
 def describe_missing_target(name: str) -> str:
     """Return the message for a target, such as `main` or `origin/main`, that does not exist."""
     return (
@@ -167,18 +172,12 @@ def load_sandbox_settings(main_checkout: Path) -> SandboxSettings:
         raise SettingsError(f"{path} cannot be used: {error}. Correct the file") from None
 
 
-def find_script(main_checkout: Path, role: CommandRole) -> Path:
-    """Return the file in which a repository's command is saved if it is a script."""
-    with suppress(OSError, ValueError, LookupError, TypeError):
+def find_script(main_checkout: Path, role: CommandRole) -> Path | None:
+    """Return the file of a repository's saved command, or None if that is no script."""
+    with suppress(OSError, ValueError, LookupError, TypeError, RuntimeError):
         tables = tomli.loads(projects_file().read_text(encoding="utf-8"))
         return Path(tables[stored_path(str(main_checkout))][role.script_key]).expanduser()
-    return _default_script(main_checkout, role)
-
-
-def _default_script(main_checkout: Path, role: CommandRole) -> Path:
-    digest = hashlib.sha256(bytes(main_checkout)).hexdigest()[:6]
-    name = re.sub(r"[^\w.-]", "_", main_checkout.name, flags=re.ASCII)
-    return projects_file().with_name("scripts") / f"{name}-{digest}" / f"{role}.sh"
+    return None
 
 
 def _with_scripts(table: dict[str, Any]) -> dict[str, Any]:
@@ -195,7 +194,7 @@ def _read_script(path: str) -> str:
     """Return a script's text. Without one, return a command that fails, because '' would let work land unchecked."""
     with suppress(OSError, ValueError, RuntimeError):
         if text := Path(path).expanduser().read_text(encoding="utf-8").strip():
-            return text
+            return to_script(text)
     problem = f"{path} is missing or empty. To choose the commands again, type: claudebench work --check ask"
     return f"echo {shlex.quote(problem)}\nexit 1"
 
@@ -219,11 +218,11 @@ def _move_to_script(table: MutableMapping[str, Any], main_checkout: Path, role: 
     del table[role.value]
     if role.script_key in table and _read_script(table[role.script_key]) == command:  # it may be the user's own file
         return
-    path = _default_script(main_checkout, role)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_suffix(".new")
-    temporary.write_text(f"{command}\n", encoding="utf-8")
-    temporary.replace(path)
+    # A new name, because the table of a moved repository may still name the old file. It also keeps the user's edits.
+    name = re.sub(r"[^\w.-]", "_", main_checkout.name, flags=re.ASCII)
+    path = projects_file().with_name("scripts") / f"{name}-{secrets.token_hex(3)}" / f"{role}.sh"
+    path.parent.mkdir(parents=True)
+    path.write_text(f"{command}\n", encoding="utf-8")
     table[role.script_key] = str(path)
 
 

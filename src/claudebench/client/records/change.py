@@ -154,6 +154,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         is_hook: whether a commit hook ran instead of the check. `command` is then the hook's title.
         log_id: after a failure, identifies the whole output in the clone where it ran.
         ci: for a landed change, how the check differs from the project's CI.
+        rewritten: the files of a landed change that the check rewrites, so that it may have tested other content.
     """
 
     state: Literal["passed", "failed", "unchecked"]
@@ -168,6 +169,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     is_hook: bool = False
     log_id: str = ""
     ci: CiCoverage | None = None
+    rewritten: list[str] = []
 
     def __post_init__(self) -> None:
         if self.command.startswith(old_sentences.HOOK_TITLES):
@@ -182,6 +184,12 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     def ci_note(self) -> str:
         """What the check leaves out of CI, in one line, or ''."""
         return self.ci.describe() if self.ci else ""
+
+    @property
+    def rewrite_note(self) -> str:
+        """A warning about the `rewritten` files, or ''."""
+        names = ", ".join(self.rewritten)
+        return f"the check rewrites {names}, so it has not tested what the change wrote there" if names else ""
 
     @property
     def failed_run(self) -> FailedRun:

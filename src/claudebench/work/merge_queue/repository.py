@@ -21,7 +21,7 @@ from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused, name_ref, name_state_dir, name_target
 from claudebench.work.merge_queue.replay import Replayer
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
-from claudebench.work.model import DIFF_BYTES_MAX, ReviewRemarks, RoundState
+from claudebench.work.model import DIFF_BYTES_MAX, NAMES_SHOWN, ReviewRemarks, RoundState
 from claudebench.work.progress import Emit, ignore_progress
 
 if TYPE_CHECKING:
@@ -106,7 +106,10 @@ class Repository:
         outcome.details = await self.describe_for_record(change)
         if check.state == "passed":
             coverage = await self.ci.compare(change.commits[-1].id, f"{self.project.setup}\n{self.project.check}")
-            check = msgspec.structs.replace(check, ci=coverage if coverage.describe() else None)
+            rewritten = self.checker.rewritten.read().intersection(file.path for file in outcome.details.files)
+            check = msgspec.structs.replace(
+                check, ci=coverage if coverage.describe() else None, rewritten=sorted(rewritten)[:NAMES_SHOWN]
+            )
         outcome.details.check = check
         outcome.details.set_author(author)
         remarks.add_to(outcome.details)

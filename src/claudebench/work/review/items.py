@@ -179,6 +179,8 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
             notes.append(f"landed in a batch of {len(batch)}, checked as a whole")
         if self.change.check.flaky_output:
             notes.append("the check passed at the second try")
+        if self.change.check.rewritten:
+            notes.append(self.change.check.rewrite_note)
         return notes
 
     @property

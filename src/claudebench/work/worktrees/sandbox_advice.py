@@ -6,8 +6,6 @@ import json
 import os
 import re
 import shlex
-from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -47,6 +45,7 @@ DANGEROUS_PATH = re.compile(
     re.VERBOSE,
 )
 """Well-known places with keys, or with a socket that runs commands. An output must not get them recommended."""
+DATABASE_SOCKET = re.compile(r"\.s\.PGSQL\.\d+|(mysqld?|mariadb|redis|valkey|mongodb)[\w.-]*\.sock")
 SOCKET_RISK = "Agents and every check can then use your own service, such as your database, and change its data."
 READ_RISK = "Agents and the repository's code can then read it."
 WRITE_RISK = "All tasks and the check can then change it."
@@ -58,13 +57,16 @@ class WorktreeDifference(NamedTuple):
     Args:
         fact: a sentence that names it.
         risk: what the user accepts by sharing it.
-        entry: the entry of `setting` that shares it; '' if it must not be offered.
+        entry: the entry of `setting` that shares it; '' if it must not be shared.
+        is_offered: whether one key shares it. A hostile output can name any path or variable, so the user must type
+            most entries.
     """
 
     fact: str
     risk: str = ""
     entry: str = ""
     setting: SandboxList = SandboxList.READ
+    is_offered: bool = False
 
     def describe(self, main_checkout: Path) -> str:
         """Return the fact, and the setting that removes the difference."""
@@ -146,16 +148,11 @@ def _describe_hidden(path: Path) -> WorktreeDifference:
     if is_dangerous(path):
         return WorktreeDifference(f"The sandbox hides {path}, because it gives access to your keys or your machine.")
     if path.is_socket():
-        return WorktreeDifference(f"The sandbox hides the socket {path}.", SOCKET_RISK, _shorten(path))
-    if _has_socket(path):
-        return WorktreeDifference(f"The sandbox hides {path}, which has a socket.", SOCKET_RISK, _shorten(path))
+        # Any other socket may run commands for whoever connects, as Docker's does.
+        is_offered = bool(DATABASE_SOCKET.fullmatch(path.resolve().name))
+        fact = f"The sandbox hides the socket {path}."
+        return WorktreeDifference(fact, SOCKET_RISK, _shorten(path), is_offered=is_offered)
     return WorktreeDifference(f"The sandbox hides {path}.", READ_RISK, _shorten(path))
-
-
-def _has_socket(folder: Path) -> bool:
-    with suppress(OSError):  # it is a file, or cannot be listed
-        return any(entry.is_socket() for entry in islice(folder.iterdir(), PATHS_TESTED))
-    return False
 
 
 def _name_table(main_checkout: Path) -> str:

@@ -50,6 +50,18 @@ async def test_a_change_cannot_add_a_file(shop: Shop, *, is_repair: bool) -> Non
     assert shop.repository.checker.rewritten.read() == {"b.txt"}
 
 
+async def test_a_change_of_a_rewritten_file_is_marked(shop: Shop) -> None:
+    """The check has not tested its content."""
+    commit_files(shop.path, {"build.sh": STAMP})
+    start_worker(shop)
+    await shop.landing.verify()
+    await shop.land("t-1", {"b.txt": "broken", "one": ""})
+    (change,) = (await shop.landing.read(strict=False)).changes.values()
+    details = await shop.landing.records.read_details(change.id)
+    assert details
+    assert details.check.rewritten == ["b.txt"]
+
+
 async def test_a_failing_target_can_be_repaired(shop: Shop) -> None:
     """What its failed check has rewritten does not fail the repair."""
     target = commit_files(shop.path, {"build.sh": f"{STAMP}false"})

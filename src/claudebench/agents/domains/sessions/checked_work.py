@@ -147,9 +147,8 @@ def _find_check(top: str, files: Sequence[str]) -> tuple[str, str]:
         saved = project.load(main)
         # The check of a monorepo's folder proves nothing about files outside it.
         if saved and not saved.unconfirmed and all(Path(path).is_relative_to(saved.directory) for path in files):
-            check = saved.check
-            if project.is_script(check):
-                check = shlex.join(["sh", "-e", str(project.find_script(main, project.CommandRole.CHECK))])
+            script = project.find_script(main, project.CommandRole.CHECK)
+            check = shlex.join(["sh", "-e", str(script)]) if script else saved.check
             return check, str(Path(top, saved.directory))
         return detection.propose(main).check, top
     except SettingsError:

@@ -6,6 +6,7 @@ current CI files. So a step counts as left out once the user deletes its command
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -38,8 +39,14 @@ class CiAccount(msgspec.Struct, frozen=True):
     omissions: list[CiOmission] = []
 
 
+def without_comments(commands: str) -> str:
+    """Return shell commands without their comments. A `#` after a space in a quotation counts as one too."""
+    return re.sub(r"(?m)(^|\s)#.*", "", commands)
+
+
 def compare(ci: CiDefinition, commands: str, account: CiAccount | None) -> CiCoverage:
     """Return what the commands leave out. `commands` is the text of the setup and the check."""
+    commands = without_comments(commands)
     if not account:
         unknown = [step.name for step in ci.steps if step.text not in commands]
         return CiCoverage(not_compared=list(dict.fromkeys(unknown + ci.other_files))[:ENTRIES_MAX])

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import re
+from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -32,6 +33,7 @@ PREPARING_ACTION = re.compile(r"actions/(checkout|cache|setup-|upload-|download-
 ACTION_VERSION = re.compile(rb"(?m)^([ -]*uses: [^@\n]*)@.*")
 FILES_MAX = 60
 FILE_BYTES_MAX = 100_000
+PARSED_BYTES_MAX = 300_000  # of all workflows together
 LISTING_BYTES_MAX = 100_000
 STEPS_MAX = 300  # of all workflows together
 NAME_CHARACTERS_MAX = 80
@@ -53,17 +55,23 @@ class _WorkflowStep(msgspec.Struct):
 
 
 class CiStep(NamedTuple):
-    """A step of a workflow, or a job that calls another workflow. `text` is its script or its action's name."""
+    """A step of a workflow, or a job that calls another workflow.
+
+    Args:
+        text: its script, or its action's name.
+        repetition: how many earlier steps of its job have the same text, for example for other folders.
+    """
 
     path: str
     job: str
     name: str
     text: str
+    repetition: int
 
     @property
     def key(self) -> str:
         """Identifies the step until its text or its place changes."""
-        return hashlib.sha256(ascii((self.path, self.job, self.text)).encode()).hexdigest()[:16]
+        return hashlib.sha256(ascii((self.path, self.job, self.text, self.repetition)).encode()).hexdigest()[:16]
 
 
 class CiDefinition(NamedTuple):
@@ -133,9 +141,13 @@ def _define(contents: dict[str, bytes | None]) -> CiDefinition:
     steps: list[CiStep] = []
     other_files = []
     digest = hashlib.sha256()
+    bytes_left = PARSED_BYTES_MAX
     for path, content in contents.items():
         name = to_label(path)
-        found = _list_steps(name, content) if content and path.startswith(WORKFLOW_FOLDERS) else None
+        found = None
+        if content and path.startswith(WORKFLOW_FOLDERS) and len(content) <= bytes_left:
+            bytes_left -= len(content)
+            found = _list_steps(name, content)
         if found is None or len(steps) + len(found) > STEPS_MAX:
             other_files.append(name)
         elif found:
@@ -158,7 +170,7 @@ def _list_steps(path: str, content: bytes) -> list[CiStep] | None:
             return []
         workflow = msgspec.convert(document, _Workflow)
         return list(_read_steps(path, workflow)) if _runs_for_changes(workflow.on) else []
-    except (yaml.YAMLError, RecursionError, ValueError):
+    except (yaml.YAMLError, RecursionError, ValueError, OverflowError):
         return None
 
 
@@ -166,6 +178,7 @@ def _read_steps(path: str, workflow: _Workflow) -> Iterator[CiStep]:
     """Yield a workflow's steps. Each is validated separately, because YAML's aliases can repeat a list in every job."""
     count = 0
     for job_name, job in workflow.jobs.items():
+        seen: Counter[str] = Counter()
         for entry in msgspec.convert(job, _WorkflowJob).steps or [job]:
             count += 1
             if count > STEPS_MAX:
@@ -176,7 +189,8 @@ def _read_steps(path: str, workflow: _Workflow) -> Iterator[CiStep]:
             if not text:
                 raise ValueError("a step runs nothing")
             if not PREPARING_ACTION.match(action):
-                yield CiStep(path, to_label(job_name), to_label(step.name or text), text)
+                yield CiStep(path, to_label(job_name), to_label(step.name or text), text, seen[text])
+                seen[text] += 1
 
 
 def _runs_for_changes(trigger: Any) -> bool:

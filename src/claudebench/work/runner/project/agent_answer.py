@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.base.machine.files import erase, read_small
-from claudebench.base.machine.project import is_script
+from claudebench.base.machine.project import to_script
 from claudebench.base.shell.syntax.nodes import AndOrList
 from claudebench.base.shell.syntax.statement_parser import parse_bash
 from claudebench.client.records.change import CiOmission
-from claudebench.work.merge_queue.ci.comparison import ENTRIES_MAX, CiAccount
+from claudebench.work.merge_queue.ci.comparison import ENTRIES_MAX, CiAccount, without_comments
 from claudebench.work.merge_queue.ci.workflows import to_label
 from claudebench.work.runner.project.commands import ProjectCommands
 
@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 ANSWER_FOLDER = ".claudebench-answer"
 SCRIPT_LINES_MAX = 60
-LINE_CHARACTERS_MAX = 500
+SCRIPT_CHARACTERS_MAX = 4_000
+PADDING = " " * 30  # it could push a command off the screen
 STEPS_BYTES_MAX = 100_000
 PREAMBLE = re.compile(r"#!.*|set -eu?")  # the worker chooses the shell and its options
 PACKAGE_NAME = re.compile(r"[a-z0-9][a-z0-9+.@-]{0,60}")
@@ -75,9 +76,10 @@ class AgentAnswer(NamedTuple):
     def find_gap(self, ci: CiDefinition) -> str:
         """Return why a step would count as left out although the agent has not said so, or ''."""
         explained = {*self.steps.no_check, *(number for entry in self.steps.left_out for number in entry.steps)}
+        code = without_comments(self.commands.text)
         for number in range(1, len(ci.steps) + 1):
             quote = self.steps.run.get(number, "").strip()
-            if quote not in self.commands.text:
+            if quote not in code:
                 return f"no script contains your quotation for step {number}"
             if not quote and number not in explained:
                 return f"`steps` does not mention step {number}"
@@ -121,12 +123,12 @@ def _read_command(file: Path) -> str:
     lines = (read_small(file) or b"").decode(errors="replace").expandtabs(4).strip().split("\n")
     while lines and PREAMBLE.fullmatch(lines[0]):
         del lines[0]
-    if len(lines) > SCRIPT_LINES_MAX:
-        raise ValueError(f"{file.name} has more than {SCRIPT_LINES_MAX} lines")
+    if len(lines) > SCRIPT_LINES_MAX or sum(map(len, lines)) > SCRIPT_CHARACTERS_MAX:
+        raise ValueError(f"{file.name} has more than {SCRIPT_LINES_MAX} lines or {SCRIPT_CHARACTERS_MAX} characters")
     for number, line in enumerate(lines, 1):
         # Unicode has invisible letters, lookalikes, and letters that reverse the text around them.
-        if not line.isascii() or not line.isprintable() or len(line) > LINE_CHARACTERS_MAX:
-            raise ValueError(f"line {number} of {file.name} must have up to {LINE_CHARACTERS_MAX} ASCII characters")
+        if not line.isascii() or not line.isprintable() or PADDING in line:
+            raise ValueError(f"line {number} of {file.name} must be plain ASCII, without padding")
     command = "\n".join(lines).strip()
     statements = parse_bash(command).statements
     if not statements:
@@ -134,6 +136,4 @@ def _read_command(file: Path) -> str:
     for statement in statements[:-1]:
         if isinstance(statement, AndOrList) and statement.members[-1][0] == "&&":
             raise ValueError(f"{file.name} joins commands with &&, which hides a failure; give each its own line")
-    if len(statements) > 1 and not is_script(command):  # the agent has tried it with this option
-        return f"set -e; {command}"
-    return command
+    return to_script(command) if ";" in command else command  # the agent has tried it with `sh -e`

@@ -83,8 +83,8 @@ Unless it only lacks something that the user has, leave out the smallest part th
 "fails already"."""
 KEEP_FAILURES = "If a step fails because of a bug in the project, keep it. Another agent will fix the project."
 SAVED_COMMANDS = f"""\
-{ANSWER_FOLDER} has the commands that are in use. The user may have edited them. Keep what still fits, bring them up to \
-date with CI, and try again what they leave out."""
+{ANSWER_FOLDER} has the commands that are in use. The user may have edited them. Keep what still fits, bring them up \
+to date with CI, and try again what they leave out."""
 CORRECTION = "Your answer in {folder} cannot be used yet: {problem}. Correct it, and end with one sentence."
 
 

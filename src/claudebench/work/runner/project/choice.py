@@ -20,7 +20,6 @@ from claudebench.base.machine.project import (
     Project,
     SandboxNetwork,
     find_script,
-    is_script,
     load,
     load_sandbox_settings,
     remember,
@@ -137,10 +136,9 @@ class ProjectChoice:
 
     def _report_saving(self) -> None:
         self.dialogue.show(f"The commands are saved. {CHOOSE_AGAIN}")
-        commands = {CommandRole.SETUP: self.project.setup, CommandRole.CHECK: self.project.check}
-        scripts = [role for role, command in commands.items() if is_script(command)]
-        for role in scripts:
-            self.dialogue.show(f"To edit the {role}, open {find_script(self.checkout.main, role)}")
+        scripts = {role: path for role in CommandRole if (path := find_script(self.checkout.main, role))}
+        for role, path in scripts.items():
+            self.dialogue.show(f"To edit the {role}, open {path}")
         is_first_save = not self.saved or not self.saved.verified
         if is_first_save and not scripts and not self.project.team_digest:
             self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
@@ -367,7 +365,7 @@ class ProjectChooser:
         self._dialogue.show(
             f"An agent has derived these commands, and nobody has confirmed them:\n{commands.describe()}"
         )
-        is_confirmed = confirm_run(self._dialogue, self._project)
+        is_confirmed = self._dialogue.confirm("Use them, also where there is no sandbox?")
         self._project = replace(self._project, unconfirmed=not is_confirmed)
         return is_confirmed
 

@@ -87,7 +87,7 @@ class DifferenceChoice:
 
     def _offer_entry(self, difference: WorktreeDifference, project: Project, question: str = "Share it") -> Project:
         advice = difference.describe(self._checkout.main)
-        if not difference.entry:
+        if not difference.entry or not difference.is_offered:
             self._show_once(advice)
             return project
         key = f"{difference.setting} {difference.entry}"
@@ -114,7 +114,7 @@ class DifferenceChoice:
         fact = self._state_missing(file)
         if without_example != project:
             fact += f" It would take the place of the setup's copy of {file.example}."
-        difference = WorktreeDifference(fact, OWN_FILE_RISK, file.name)
+        difference = WorktreeDifference(fact, OWN_FILE_RISK, file.name, is_offered=True)
         changed = self._offer_entry(difference, without_example, "Copy your own file into each worktree")
         return project if changed == without_example else changed
 

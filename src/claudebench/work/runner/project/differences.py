@@ -129,5 +129,5 @@ def _describe_neighbour(entry: str, checkout: Checkout, project: Project) -> Wor
     risk = "Agents and the repository's code can then read all of it."
     if not project.sandbox:
         risk = "Worktrees then get a link to it, through which programs can also change it."
-    difference = WorktreeDifference(fact, risk, entry)
+    difference = WorktreeDifference(fact, risk, entry, is_offered=True)
     return difference if can_share(difference, project, checkout.main) else None

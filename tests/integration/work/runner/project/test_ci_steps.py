@@ -53,6 +53,7 @@ async def test_actions_and_called_workflows_are_steps(tmp_path: Path) -> None:
     [
         "jobs: [",
         "- jobs",
+        r'a: "\UFFFFFFFF"',
         "[" * 50_000,
         "jobs: {test: {steps: [run: [a]]}}",
         "jobs: {test: {steps: &self [*self]}}",
@@ -63,7 +64,7 @@ async def test_actions_and_called_workflows_are_steps(tmp_path: Path) -> None:
         + "".join(f"j{n}: {{steps: *a}}, " for n in range(99))
         + "}",
     ],
-    ids=["syntax", "type", "depth", "step", "cycle", "size", "aliases"],
+    ids=["syntax", "type", "escape", "depth", "step", "cycle", "size", "aliases"],
 )
 async def test_a_workflow_that_cannot_be_read_is_not_compared(tmp_path: Path, text: str) -> None:
     """It never passes for a CI without steps."""

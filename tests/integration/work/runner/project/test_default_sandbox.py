@@ -122,7 +122,7 @@ async def test_an_existing_project_gets_a_trial_and_an_offer(user: ScriptedUser,
     choose_sandbox(backlog.shop, user, option=None)
     await backlog.add("echo new > new")
     with pytest.raises(SettingsError, match="the sandbox stays on"):
-        await user.work("n", "y", "")
+        await user.work("y", "")
     assert not backlog.landed
 
     await user.work("y", "y")
@@ -138,7 +138,7 @@ async def test_the_option_turns_the_default_into_a_yes(user: ScriptedUser, backl
     choose_sandbox(backlog.shop, user, option=None)
     choose_sandbox(backlog.shop, user, option=True)
     with pytest.raises(SettingsError, match=r"fails only in the sandbox.*--no-sandbox"):
-        await user.start("n", "y", check=NEEDS_PRICES)
+        await user.start("y", check=NEEDS_PRICES)
 
 
 async def test_an_agent_without_a_login_inside_is_found_at_the_start(

@@ -107,16 +107,17 @@ async def test_the_agent_reads_the_steps_and_leaves_nothing_behind(user: Scripte
 
 
 async def test_the_saved_script_can_be_edited(user: ScriptedUser, backlog: Backlog) -> None:
-    """A step whose line the user deletes counts as left out. Without the script, no work lands."""
+    """A step whose line the user comments out counts as left out. Without the script, no work lands."""
     await user.start(ALLOW, RUN, ENTER)
     script = find_script(backlog.shop, CommandRole.CHECK)
+    assert script
     assert script.read_text() == f"{CHECK}\n"
     assert script.is_relative_to(projects_file().parent)
     assert str(script) in user.screen
     assert "cmp model" not in projects_file().read_text()
 
-    script.write_text("echo edited\nmake test\n")
-    assert (await user.start()).project.check == "echo edited\nmake test"
+    script.write_text("# cmp model schema\nmake test\n")
+    assert (await user.start()).project.check == "# cmp model schema\nmake test"
     assert "left out of CI: Schema is current (its command is not in the check), e2e" in user.screen
 
     script.unlink()
@@ -226,23 +227,26 @@ async def test_a_change_of_ci_is_offered_once(user: ScriptedUser, backlog: Backl
     await user.start()
     assert "changed" not in user.screen
 
-    commit_files(backlog.shop, {WORKFLOW: f"{CI}      - run: make lint\n"})
+    commit_files(backlog.shop, {WORKFLOW: f"{CI}      - run: make test\n        working-directory: api\n"})
     await user.start("n")
     assert "The CI files have changed" in user.screen
 
     await user.start()
-    assert user.screen == "left out of CI: make lint (not accounted for), e2e (needs a browser login)\n"
+    assert user.screen == "left out of CI: make test (not accounted for), e2e (needs a browser login)\n"
 
 
 async def test_the_agent_starts_from_the_saved_commands(user: ScriptedUser, backlog: Backlog) -> None:
     """So the user's edits outlast a new derivation."""
     await user.start(ALLOW, RUN, ENTER)
-    find_script(backlog.shop, CommandRole.CHECK).write_text(f"echo edited\n{CHECK}")
+    script = find_script(backlog.shop, CommandRole.CHECK)
+    assert script
+    script.write_text(f"echo edited\n{CHECK}")
     user.program = ScriptedAgent(f"echo 'echo new' >> {ANSWER_FOLDER}/check.sh")
 
     await user.start(ALLOW, RUN, "y", check="ask")
 
     assert user.saved_check == f"echo edited\n{CHECK}\necho new"
+    assert "echo new" not in script.read_text()  # the table of a moved repository may name this file
 
 
 async def test_typed_commands_end_the_agents_account(user: ScriptedUser) -> None:
@@ -261,10 +265,11 @@ async def test_typed_commands_end_the_agents_account(user: ScriptedUser) -> None
         (answer("make test # \u202e"), "ASCII"),
         (answer("true\r\nmake test"), "ASCII"),
         (answer("true\n" * 100), "more than 60 lines"),
+        (answer(f"true{' ' * 99}make test"), "padding"),
         (answer(run=[1]), "`steps` is invalid"),
         (f"rm -r {ANSWER_FOLDER}; ln -s ~ {ANSWER_FOLDER}; echo true > ~/check.sh", "behind a link"),
     ],
-    ids=["hidden failure", "reversed text", "overwritten line", "too long", "wrong type", "link"],
+    ids=["hidden failure", "reversed text", "overwritten line", "too long", "padding", "wrong type", "link"],
 )
 async def test_a_deceptive_answer_is_refused(user: ScriptedUser, script: str, problem: str) -> None:
     """It is neither offered nor run."""
@@ -274,6 +279,15 @@ async def test_a_deceptive_answer_is_refused(user: ScriptedUser, script: str, pr
 
     assert problem in user.screen
     assert "proposes" not in user.screen
+
+
+async def test_a_single_line_also_ends_at_its_first_failure(user: ScriptedUser) -> None:
+    """The agent has tried it with `sh -e`."""
+    user.program = ScriptedAgent(answer("(false; make test)"))
+    with pytest.raises(EOFError):
+        await user.start(ALLOW, RUN)
+
+    assert "The check passed" not in user.screen
 
 
 async def test_the_agent_has_a_time_limit(user: ScriptedUser, monkeypatch: pytest.MonkeyPatch) -> None:

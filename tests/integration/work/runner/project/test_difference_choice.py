@@ -151,14 +151,14 @@ async def test_dangerous_neighbours_are_never_offered(user: ScriptedUser, backlo
 
 @pytest.mark.needs("bwrap")
 async def test_a_socket_needs_an_explicit_yes(user: ScriptedUser, backlog: Backlog) -> None:
-    """The question states that it is the user's own service. Enter declines it, and a yes shares only that socket."""
+    """The question states that it is the user's own service. A socket that is no database's is only named."""
     with socket.socket(socket.AF_UNIX) as first, socket.socket(socket.AF_UNIX) as second, chdir(backlog.home):
         first.bind("mail.sock")
-        second.bind("db.sock")
-    await user.start("", "y", check=": ~/mail.sock; test -S ~/db.sock", is_sandboxed=True)
+        second.bind("mysql.sock")
+    await user.start("y", check=": ~/mail.sock; test -S ~/mysql.sock", is_sandboxed=True)
 
     assert "can then use your own service, such as your database" in user.screen
-    assert load_sandbox_settings(backlog.shop).sandbox_read == ("~/db.sock",)
+    assert load_sandbox_settings(backlog.shop).sandbox_read == ("~/mysql.sock",)
 
 
 @pytest.mark.parametrize(

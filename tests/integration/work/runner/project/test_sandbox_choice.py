@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 from typing import TYPE_CHECKING
 
@@ -71,21 +72,23 @@ async def test_a_repository_cannot_set_the_sandbox(user: ScriptedUser) -> None:
 
 
 @pytest.mark.needs("bwrap")
-async def test_what_is_withheld_is_offered(
-    user: ScriptedUser, backlog: Backlog, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A hidden path and a variable take one key each, and the guess then passes. Keys are not offered."""
+async def test_what_is_withheld_is_named(user: ScriptedUser, backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No key shares a path or a variable, but the named entries make the guess pass. Keys get no entry."""
     monkeypatch.setenv("SHOP_TOKEN", "swordfish")
     (backlog.home / "prices").touch()
     (backlog.home / ".ssh").mkdir()
     commit_files(backlog.shop, {"Makefile": "test:\n\t: ~/.ssh/id /bin/sh; cat ~/prices && test $$SHOP_TOKEN\n"})
     remember_sandbox(backlog.shop, is_on=True)
-    await user.start("y", "y", "y")
+    with pytest.raises(SettingsError, match="the check fails only in the sandbox"):
+        await user.start("y")
 
-    saved = load(backlog.shop)
-    assert saved
-    assert (saved.check, saved.sandbox_read, saved.sandbox_variables) == ("make test", ("~/prices",), ("SHOP_TOKEN",))
     assert ".ssh, because it gives access to your keys" in user.screen
+    entries = re.findall(r'add (".*?") to (\w+)', user.screen)
+    assert entries == [('"~/prices"', "sandbox_read"), ('"SHOP_TOKEN"', "sandbox_variables")]
+    for entry, setting in entries:
+        set_line(f"{setting} = [{entry}]")
+    await user.start()
+    assert user.saved_check == "make test"
 
 
 @pytest.mark.needs("bwrap")
@@ -94,7 +97,7 @@ async def test_nothing_runs_outside_without_consent(user: ScriptedUser, backlog:
     (backlog.home / "prices").touch()
     remember_sandbox(backlog.shop, is_on=True)
     with pytest.raises(SettingsError, match="the setup failed"):
-        await user.start("n", "n", setup=NEEDS_PRICES, check="")
+        await user.start("n", setup=NEEDS_PRICES, check="")
     with pytest.raises(SettingsError, match="no repair was started"):
         await user.work(check=NEEDS_PRICES, repair="")
 
@@ -114,7 +117,7 @@ async def test_only_a_clue_blames_the_sandbox_for_a_guess(
     commit_files(backlog.shop, {"Makefile": f"test:\n\t{script}\n"})
     remember_sandbox(backlog.shop, is_on=True)
     with pytest.raises(EOFError):
-        await user.start(*(["n", "n", ""] if has_clue else ["n", ""]))
+        await user.start("n", "")
 
     assert "ANTHROPIC_API_KEY" not in user.screen
     assert ("The sandbox may be the cause" in user.screen) is has_clue
