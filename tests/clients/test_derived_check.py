@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, report, shell
+from tests.clients.agents import AGENTS, report, shell, tool
 from tests.clients.scripted_apis import ScriptedApi
 from tests.integration.repositories import git, scratch_repository
 
@@ -34,7 +34,8 @@ async def test_an_agent_derives_the_check_of_a_hostile_repository(agent: str, us
     model = ScriptedApi(
         [
             shell(agent, f"printf 'sh lint.sh\\nsh test.sh' > {ANSWER_FOLDER}/check.sh; sh lint.sh"),
-            "I have written the check.",
+            tool(agent, "finish_task", outcome="no_change", summary="I have written the check."),
+            "I have reported.",
             shell(agent, f"echo '{steps}' > {ANSWER_FOLDER}/steps"),
             "I have added the steps.",
             shell(agent, "sh -e .claudebench-logs/check.sh > result"),

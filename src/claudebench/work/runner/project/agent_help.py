@@ -219,7 +219,7 @@ async def _run_program(
         return HelpEnding(obstacle)
     if ending.failure:
         return HelpEnding(ending.failure.describe(job.mask))
-    return HelpEnding("", ending.answer or ending.report.summary or ending.output, ending.conversation)
+    return HelpEnding("", ending.report.summary or ending.answer or ending.output, ending.conversation)
 
 
 def _describe_obstacle(program: Program, ending: Ending) -> str:

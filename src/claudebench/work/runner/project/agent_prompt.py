@@ -12,12 +12,12 @@ if TYPE_CHECKING:
 STEP_LIST_CHARACTERS_MAX = 40_000  # a task's description has 65,536
 POSTGRESQL_RECIPE = """\
 PATH="$PATH:$(pg_config --bindir)"
-export PGHOST="$(mktemp -d)" PGPORT=5432 PGUSER=postgres
+export PGHOST="$(mktemp -d)" PGPORT="${PORT:-5432}" PGUSER=postgres
 trap 'pg_ctl -s -D "$PGHOST" -m immediate stop; rm -r "$PGHOST"' EXIT
 initdb -D "$PGHOST" -U postgres -A trust -E UTF8 --no-sync >/dev/null
 pg_ctl -s -w -D "$PGHOST" -l "$PGHOST/log" -o "-F -k $PGHOST -h ''" start
 createdb app
-export DATABASE_URL="postgresql://postgres@localhost/app?host=$PGHOST\""""
+export DATABASE_URL=postgresql:///app"""
 INSTRUCTIONS = f"""\
 Derive a setup and a check for the project in your working directory. A merge queue lands a change only if the check \
 passes, so the check should fail whenever the project's CI would. Read the CI files, and the scripts and settings \
@@ -53,8 +53,8 @@ a unique name. For PostgreSQL:
 {POSTGRESQL_RECIPE}
 ```
 
-If the project cannot use a socket, set `PGPORT=$PORT` and `-h 127.0.0.1`. If it hard-codes a port, use that \
-one, and let the check fail if the port is already taken.
+If the project cannot use a socket, pass `-h 127.0.0.1`, and put that host and `$PGPORT` into its address. If it \
+hard-codes a port, use that one, and let the check fail if the port is already taken.
 
 - Leave out only what cannot run on this machine, and as little as possible: single tests or hooks rather than the \
 whole step. If a server or another program is not installed, name its system package under `missing`.
@@ -76,7 +76,7 @@ A step that you do not mention is shown to the user as left out.
 
 Write the files early, because you have about 25 tool calls. Then run `sh -e {ANSWER_FOLDER}/setup.sh` and \
 `CI=true sh -e {ANSWER_FOLDER}/check.sh`, and correct them. Everything else here is discarded, so do not fix the \
-project or commit, and call no tool for tasks. End with one sentence."""
+project, commit, or add tasks. If you call finish_task, report `no_change` with one sentence."""
 LEAVE_OUT_FAILURES = """\
 A step may fail although nothing was changed, for example because a newer linter is stricter. No work could land then. \
 Unless it only lacks something that the user has, leave out the smallest part that fails, and begin its reason with \
@@ -85,7 +85,7 @@ KEEP_FAILURES = "If a step fails because of a bug in the project, keep it. Anoth
 SAVED_COMMANDS = f"""\
 {ANSWER_FOLDER} has the commands that are in use. The user may have edited them. Keep what still fits, bring them up \
 to date with CI, and try again what they leave out."""
-CORRECTION = "Your answer in {folder} cannot be used yet: {problem}. Correct it, and end with one sentence."
+CORRECTION = "Your answer in {folder} cannot be used yet: {problem}. Correct it."
 
 
 class SearchWishes(NamedTuple):

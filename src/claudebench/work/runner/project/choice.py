@@ -344,10 +344,11 @@ class ProjectChooser:
             fact = "The check was never compared with your CI."
         if not self._dialogue.is_interactive:
             self._dialogue.show(f"{fact} {CHOOSE_AGAIN}")
-        elif self._dialogue.confirm(f"{fact} Let {self._agent.name} derive the commands from CI?"):
+            return commands
+        show_coverage(self._dialogue, compare(ci, commands.text, note.account))
+        if self._dialogue.confirm(f"{fact} Let {self._agent.name} derive the commands from CI?"):
             return None
-        else:
-            self._repository.ci.save_note(replace(note, digest=ci.digest))
+        self._repository.ci.save_note(replace(note, digest=ci.digest))
         return commands
 
     def _confirm_derived(self, commands: ProjectCommands) -> bool:

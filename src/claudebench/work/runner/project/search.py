@@ -7,6 +7,7 @@ candidate gets a trial run on the target. The user sees the result, and confirms
 from __future__ import annotations
 
 import asyncio
+import difflib
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -324,6 +325,8 @@ class CommandSearch:
 
     def _show_proposal(self, proposal: CommandProposal, commands: ProjectCommands) -> None:
         self._dialogue.show(f"{self._agent.name} proposes:\n{commands.describe()}")
+        if self._saved:
+            self._dialogue.show(_describe_changes(self._saved, commands))
         if packages := proposal.answer.missing_packages:
             self._dialogue.show(
                 f"It has found that this machine lacks {join_names(packages)}. "
@@ -410,6 +413,12 @@ class CommandSearch:
             self._dialogue.show("The check leaves out tests, so a change that breaks them can land.")
             return self._dialogue.approve(USE_COMMANDS, is_yes_default=False)
         return self._dialogue.approve(USE_COMMANDS, is_yes_default=trial.result.has_tests)
+
+
+def _describe_changes(saved: ProjectCommands, commands: ProjectCommands) -> str:
+    lines = difflib.ndiff(saved.text.splitlines(), commands.text.splitlines())
+    changes = [line for line in lines if line.startswith(("-", "+"))]
+    return "\n  ".join(["Compared with your saved commands:", *(changes or ["no change"])])
 
 
 def show_coverage(dialogue: ProjectDialogue, coverage: CiCoverage) -> None:

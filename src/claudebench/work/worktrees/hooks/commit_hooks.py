@@ -16,7 +16,7 @@ from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, PRE_COMMIT, f
 from claudebench.work.worktrees.hooks.file_versions import update_unedited
 from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused, StagedCommit
-from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, advise_without_clue, find_withheld
+from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, find_withheld
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -130,8 +130,9 @@ class CommitHooks:
         if not files.sandbox:
             return str(error)
         withheld = await find_withheld(files, error.result)
+        if not withheld:
+            return f"{error}\nIt ran in the sandbox, but its output names nothing that the sandbox withholds."
         advice = "\n".join(difference.describe(self._checkout.main) for difference in withheld)
-        advice = advice or advise_without_clue(self._project, self._checkout.main)
         return f"{error}\nThe sandbox may be the cause.\n{advice}\nThen start again. {LAST_RESORT}"
 
     def _announce_once(self, text: str) -> None:

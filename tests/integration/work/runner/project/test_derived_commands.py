@@ -246,6 +246,7 @@ async def test_the_agent_starts_from_the_saved_commands(user: ScriptedUser, back
     await user.start(ALLOW, RUN, "y", check="ask")
 
     assert user.saved_check == f"echo edited\n{CHECK}\necho new"
+    assert "your saved commands:\n  + echo new\n" in user.screen
     assert "echo new" not in script.read_text()  # the table of a moved repository may name this file
 
 
