@@ -69,8 +69,9 @@ The format of `steps`, where the numbers refer to the list of steps below:
 
 - `run` has the steps that your scripts run, each with a short literal quotation from the line that runs it.
 - `no_check` has the steps that only prepare the machine, report, deploy or publish.
-- `left_out` has every other step, and every part of a step that you skip. Give a name and a reason of a few words. \
-`steps` may be empty. `tests` is true if any of this project's tests are among them.
+- `left_out` has every other step, and every part that you skip or weaken, such as a threshold or a tool's version. \
+Give a name and a reason of a few words. `steps` may be empty. \
+`tests` is true if any of this project's tests are among them.
 
 A step that you do not mention is shown to the user as left out.
 
