@@ -263,10 +263,10 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
     shown = bytearray()
     asyncio.get_running_loop().add_reader(screen, lambda: shown.extend(os.read(screen, 4096)))
     try:
-        await eventually(lambda: b"What next? [a]" in shown)
-        os.write(screen, b"t\n\ntest -e list\n")
-        await eventually(lambda: shown.count(b"What next?") == 2)
-        os.write(screen, b"u\n")
+        await eventually(lambda: b"Use these commands? [y/n/edit]" in shown)
+        os.write(screen, b"edit\n\ntest -e list\n")
+        await eventually(lambda: shown.count(b"Use these commands?") == 2)
+        os.write(screen, b"y\n")
         assert await process.wait() == 0
     finally:
         asyncio.get_running_loop().remove_reader(screen)
