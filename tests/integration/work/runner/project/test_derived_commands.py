@@ -94,6 +94,19 @@ async def test_a_change_that_breaks_any_step_of_ci_does_not_land(user: ScriptedU
     assert "left out of CI: e2e (needs a browser login)" in (await backlog.review()).out
 
 
+async def test_a_derived_check_has_the_tools_and_variables_of_ci(user: ScriptedUser, backlog: Backlog) -> None:
+    """A linter that only its setup installs refuses a change, and its variable reaches the tests."""
+    commit_files(backlog.shop, {"Makefile": "test:\n\t@test $$SHOP_MODE = local && echo 3 passed\n"})
+    setup = "mkdir .venv\necho '! grep print list' > .venv/lint"
+    user.program = ScriptedAgent(answer(f"sh .venv/lint\n{CHECK}", setup))
+    await backlog.add("echo print >> list")
+    await backlog.add("touch new")
+
+    await derive_and_work(user, ALLOW, RUN, ENTER)
+
+    assert (backlog.landed, "new" in backlog.files) == (["t-2"], True)
+
+
 async def test_the_agent_reads_the_steps_and_leaves_nothing_behind(user: ScriptedUser, backlog: Backlog) -> None:
     """No task, branch or worktree remains."""
     user.program = ScriptedAgent(f"cat > ~/prompt; touch litter; {answer()}")
