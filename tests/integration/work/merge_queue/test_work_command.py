@@ -248,7 +248,7 @@ async def test_a_folder_in_the_way_of_the_check_is_named(backlog: Backlog) -> No
 
 async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
     """They are proposed from the user's files on a terminal, and a later change of these files does not alter them."""
-    commit_files(backlog.shop, {"Makefile": "test:\n\ttrue\n"})
+    commit_files(backlog.shop, {"Makefile": "test:\n\tfalse\n"})  # it fails, whether or not make is installed
     screen, terminal = pty.openpty()
     os.set_blocking(screen, False)
     clean = {name: value for name, value in os.environ.items() if not name.startswith("CLAUDEBENCH_")}
@@ -263,9 +263,9 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
     shown = bytearray()
     asyncio.get_running_loop().add_reader(screen, lambda: shown.extend(os.read(screen, 4096)))
     try:
+        await eventually(lambda: b"What next? [e]" in shown)
+        os.write(screen, b"e\n\ntest -e list\n")
         await eventually(lambda: b"Use these commands? [y/n/edit]" in shown)
-        os.write(screen, b"edit\n\ntest -e list\n")
-        await eventually(lambda: shown.count(b"Use these commands?") == 2)
         os.write(screen, b"y\n")
         assert await process.wait() == 0
     finally:
