@@ -365,7 +365,7 @@ async def test_the_recipe_gives_each_check_a_private_database(
     folder = backlog.home / "bin"
     folder.mkdir()
     for name in ("initdb", "pg_ctl"):
-        program = f'unshare --map-user=1000 --map-group=1000 "$(pg_config --bindir)/{name}" "$@"'
+        program = f'unshare --map-user=nobody "$(pg_config --bindir)/{name}" "$@"'
         (folder / name).write_text(f"#!/bin/sh\nexec {program}\n")
         (folder / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
