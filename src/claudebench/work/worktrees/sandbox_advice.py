@@ -148,7 +148,7 @@ def _describe_hidden(path: Path) -> WorktreeDifference:
     if is_dangerous(path):
         return WorktreeDifference(f"The sandbox hides {path}, because it gives access to your keys or your machine.")
     if path.is_socket():
-        # Any other socket may run commands for whoever connects, as Docker's does.
+        # Other sockets, such as Docker's, can give a client control of the machine.
         is_offered = bool(DATABASE_SOCKET.fullmatch(path.resolve().name))
         fact = f"The sandbox hides the socket {path}."
         return WorktreeDifference(fact, SOCKET_RISK, _shorten(path), is_offered=is_offered)

@@ -1,4 +1,4 @@
-"""The standard commands of a Python project: those of its lock file's tool, of tox, or of a plain `.venv`."""
+"""The standard commands of a Python project. They use its lock file's package manager, tox, or a plain `.venv`."""
 
 from __future__ import annotations
 
