@@ -107,3 +107,17 @@ async def test_running_sessions_follow_only_init_and_uninstall(user: User) -> No
     api = await user.run("claude-code", *steps, options=BYPASS)
 
     assert ["dangerous command" in result for result in api.results[2::2]] == [True, False, True]
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_a_run_gets_the_variables_with_which_the_user_started_the_agent(agent: str, user: User) -> None:
+    """A variable of the agent's own shell does not reach `claudebench work`."""
+    user.variables["CHOSEN_BY"] = "user"
+    (user.repository / "probe.py").write_text(
+        "from claudebench.cli.detached.agent_start import read_user_environment\n"
+        "print('chosen by', read_user_environment().get('CHOSEN_BY'))"
+    )
+
+    api = await user.run(agent, shell(agent, f"CHOSEN_BY=agent {user.python} probe.py"))
+
+    assert "chosen by user" in api.results[0]

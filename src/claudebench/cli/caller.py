@@ -17,8 +17,11 @@ from claudebench.errors import SettingsError, Unauthorized
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from psutil import Process
+
 SUPERVISOR = "claudebench/work/programs/supervisor.py"  # the parent of everything that a worker runs
-AGENT_VARIABLES = ("CODEX_THREAD_ID", "COPILOT_CLI", "GEMINI_CLI", "OPENCODE")
+AGENT_VARIABLES = ("CLAUDE_CODE_SESSION_ID", "CODEX_THREAD_ID", "COPILOT_CLI", "GEMINI_CLI", "OPENCODE")
+INTERPRETER = re.compile(r"node(js)?|bun|deno|(ba|da|z)?sh|[Pp]ython\d*")
 
 
 @cache
@@ -80,19 +83,25 @@ def require_user() -> None:
 
 def is_run_by_agent() -> bool:
     """Guess from variables and process names whether a coding agent has started this process."""
+    return any(map(os.environ.get, AGENT_VARIABLES)) or bool(find_agent_processes())
+
+
+def find_agent_processes() -> list[Process]:
+    """Return the ancestors of this process that have the name of a coding agent, nearest first."""
     import psutil
 
     from claudebench.base.known_agents import KNOWN_AGENTS
 
-    if any(map(os.environ.get, AGENT_VARIABLES)):
-        return True
     agents = {agent.program for agent in KNOWN_AGENTS.values()}
+    found = []
     for process in psutil.Process().parents():
         with suppress(psutil.Error, OSError):
-            words = process.cmdline()[:2]  # the first word can be an interpreter
-            if any(PurePath(word).stem in agents for word in words):
-                return True
-    return False
+            names = [PurePath(word).stem for word in process.cmdline()[:2]]
+            if names and INTERPRETER.fullmatch(names[0]):  # but `su claude` is no agent
+                del names[0]
+            if names and names[0] in agents:
+                found.append(process)
+    return found
 
 
 def current_user_name() -> str:

@@ -42,3 +42,13 @@ def try_to_lock(file: IO[Any] | int, *, shared: bool = False) -> bool:
 def unlock(file: IO[Any] | int) -> None:
     """Release a lock, also in the processes that have inherited the file."""
     fcntl.flock(file, fcntl.LOCK_UN)
+
+
+def has_open(pid: int, path: os.PathLike[str]) -> bool:
+    """Return whether a process has a file open. This detects a process id that was recorded inside a container."""
+    import psutil  # noqa: PLC0415 - slow to import
+
+    try:
+        return any(open_file.path == os.fspath(path) for open_file in psutil.Process(pid).open_files())
+    except psutil.Error:
+        return False

@@ -180,6 +180,14 @@ def find_script(main_checkout: Path, role: CommandRole) -> Path | None:
     return None
 
 
+def list_worktree_folders() -> list[Path]:
+    """Return the folders in which `claudebench work` has left worktrees, such as `shop.worktrees`."""
+    with suppress(OSError, ValueError):
+        folders = [Path(f"{path}.worktrees") for path in tomli.loads(projects_file().read_text(encoding="utf-8"))]
+        return [folder for folder in folders if any(folder.glob("*/.git"))]
+    return []
+
+
 def _with_scripts(table: dict[str, Any]) -> dict[str, Any]:
     """Replace the paths of scripts with their text."""
     for role in CommandRole:

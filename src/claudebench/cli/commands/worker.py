@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -19,6 +20,8 @@ from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace, require_user, worktree_prefix
 from claudebench.cli.client import connect, find_user_token
+from claudebench.cli.detached.agent_start import admit_agent, leave_agent
+from claudebench.cli.detached.process import DetachedRun, run_detached
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.cli.screen.project_dialogue import TerminalDialogue
@@ -37,7 +40,8 @@ from claudebench.work.presets.unattended import (
 from claudebench.work.programs.program import CannotConfine, Unguarded
 from claudebench.work.programs.sandbox.server_route import ServerOpenToSandbox, connect_sandboxes
 from claudebench.work.progress import ProgressEvent, ProgressKind
-from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
+from claudebench.work.runner.background_runs import find_run_folder
+from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions, require_confirmed
 from claudebench.work.runner.project.sandbox_choice import (
     SANDBOX_OFF,
     choose_sandbox,
@@ -84,6 +88,15 @@ class WorkerOptions(NamedTuple):
     issues: str | None = None
     pull_requests: bool = False
     max_pull_requests: int | None = None
+    is_for_agent: bool = False
+
+
+class ServerOptions(NamedTuple):
+    """Where the server is. The defaults are the user's own server, and the repository's workspace."""
+
+    url: str = ""
+    workspace: str | None = None
+    token_file: Path | None = None
 
 
 agent_option = click.option(
@@ -183,13 +196,19 @@ def _explaining_failures() -> Iterator[None]:
 @click.option(
     "--until-empty", is_flag=True, help="Exit when nothing can run any more; with 1 unless everything has landed."
 )
+@click.option("--detach", is_flag=True, help="Continue in the background once the run has started.")
+@click.option("--stop", is_flag=True, help="Stop this repository's background run.")
 @from_option
 @server_options
 @json_option
-@_explaining_failures()
+@click.pass_context
 def work(
+    context: click.Context,
+    /,
     command: tuple[str, ...],
     names: tuple[str, ...],
+    detach: bool,
+    stop: bool,
     url: str,
     workspace: str | None,
     token_file: Path | None,
@@ -202,12 +221,47 @@ def work(
     changes only with `claudebench review merge`. With --pull-requests, each task gets a pull request instead.
     """
     # `options` holds the remaining command-line options, which are the fields of `WorkerOptions`.
-    worker_options = WorkerOptions(**options)
-    uses_forge = _uses_forge(worker_options)
-    if uses_forge:
+    require_user()
+    is_for_agent = admit_agent(context)
+    worker_options = WorkerOptions(**options, is_for_agent=is_for_agent)
+    if stop:
+        if detach:
+            raise click.UsageError("Use either --detach or --stop.")
+        return _stop_background_run(json=worker_options.json)
+    if _uses_forge(worker_options):
         withhold_tokens()
+    server = ServerOptions() if is_for_agent else ServerOptions(url, workspace, token_file)
+    run = partial(_run_backlog, command, names, server, worker_options)
+    if detach or is_for_agent:  # an agent's run must not be a part of its session
+        return run_detached(run, is_for_agent=is_for_agent, json=worker_options.json)
+    return run(None)
+
+
+def _stop_background_run(*, json: bool) -> int:
+    was_running = find_run_folder(load().data_dir).stop(output.print_note)
+    if json:
+        output.print_json({"stopped": was_running})
+    else:
+        output.print_text("stopped" if was_running else "this repository has no background run")
+    return 0
+
+
+@_explaining_failures()
+def _run_backlog(
+    command: Sequence[str],
+    names: Sequence[str],
+    server: ServerOptions,
+    worker_options: WorkerOptions,
+    detached: DetachedRun | None,
+) -> int:
+    """Prepare and run the worker of `claudebench work`, and return the exit code."""
+    url, workspace, token_file = server
     programs = _choose_programs(command, names)
     checkout = _open_checkout(worker_options)
+    if worker_options.is_for_agent:
+        leave_agent()
+        require_confirmed(checkout.main)
+    uses_forge = _uses_forge(worker_options)
     _show_accounts(programs, worker_options)
     forge = _plan_forge(checkout, worker_options, _read_user_token(url, token_file)) if uses_forge else None
     dialogue = TerminalDialogue(json=worker_options.json)
@@ -231,7 +285,9 @@ def work(
     plan = _create_plan(worker_options, programs, agent_names)
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs, forge)
     plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice, forge=forge)
-    return _start(client, plan, json=worker_options.json)
+    if detached:
+        return _start(client, replace(plan, name="background"), detached.display, detached)
+    return _start(client, plan, WorkerDisplay(json=worker_options.json))
 
 
 @click.command(
@@ -292,7 +348,7 @@ def worker(
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
     plan = _create_plan(worker_options, programs, agent_names)
-    return _start(client, plan, json=worker_options.json)
+    return _start(client, plan, WorkerDisplay(json=worker_options.json))
 
 
 def _open_checkout(options: WorkerOptions) -> Checkout:
@@ -315,7 +371,6 @@ def _uses_forge(options: WorkerOptions) -> bool:
 
 def _read_user_token(url: str, token_file: Path | None) -> str:
     """Return the user's personal token for the server. Raise `SettingsError` if there is only an agent's."""
-    require_user()
     client = connect(url, token_file=token_file)
     if token := find_user_token(client):
         return token
@@ -369,10 +424,10 @@ def _require_current_server(url: str) -> None:
         raise SettingsError(f"{difference}; to finish the update, type: {RESTART}")
 
 
-def _start(client: AsyncClient, plan: WorkerPlan, *, json: bool) -> int:
+def _start(client: AsyncClient, plan: WorkerPlan, display: WorkerDisplay, detached: DetachedRun | None = None) -> int:
     """Run the worker, and return the command's exit code."""
     try:
-        has_succeeded = asyncio.run(run_worker(client, plan, WorkerDisplay(json=json)))
+        has_succeeded = asyncio.run(run_worker(client, plan, display, detached))
     except asyncio.CancelledError:  # by a second stop signal
         return 1
     return 0 if has_succeeded else 1
@@ -446,6 +501,7 @@ def _choose_project(
             target=options.target,
             pull_target=forge.target if forge else None,
             takes_issues=bool(options.issues),
+            is_for_agent=options.is_for_agent,
         ),
         client=client,
         programs=programs,

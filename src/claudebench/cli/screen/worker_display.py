@@ -38,11 +38,15 @@ REFRESHES_PER_S = 4
 class WorkerDisplay:
     """The `ProgressView` of the command line. It prints text or JSON lines, with secrets masked."""
 
-    def __init__(self, *, json: bool) -> None:
+    def __init__(self, *, json: bool, is_live: bool = True) -> None:
         self._json = json
         self._screen = WorkerScreen()
         self._member = ""  # the user for whom the worker runs; its tasks show that
-        self.has_screen = not json and _can_redraw()
+        self.has_screen = is_live and not json and _can_redraw()
+
+    def use_text(self) -> None:
+        """Print text from now on, even after `--json`."""
+        self._json = False
 
     def progress(self, description: str, read_step: Callable[[], str]) -> AbstractContextManager[object]:
         # Without a screen, the check prints a line instead. A progress bar would divert that line to stderr.

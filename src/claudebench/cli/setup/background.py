@@ -16,20 +16,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict, cast
 
 import click
+import msgspec
 from click.exceptions import Exit
 
 from claudebench.agents.programs.server_start import LOG_FILE, REMEMBERED, ServerStarter
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
 from claudebench.base.machine.build import RESTART, read_last_build, running_build
+from claudebench.base.machine.file_locks import has_open
 from claudebench.base.machine.forge_tokens import environment_without_tokens
 from claudebench.base.machine.membership import find_membership
 from claudebench.base.settings import DEFAULT, FIELDS, PREFIX, absolute, load, sources
 from claudebench.cli import output
 from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import data_dir_option, example, json_option
-from claudebench.client.address import find_own_server
+from claudebench.client.address import find_own_server, on_loopback
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
+from claudebench.work.runner.background_runs import list_runs, stop_runs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -222,7 +225,7 @@ class NeededAttention(NamedTuple):
 @data_dir_option
 @json_option
 def status(data_dir: str | None, json: bool) -> int:
-    """Show the server on this machine. Exits with 3 if none is running."""
+    """Show the server and the background runs on this machine. Exits with 3 if no server is running."""
     path = load(data_dir=data_dir).data_dir
     holder = DataDir(path).find_holder()
     # A server with an external store locks no directory, but it listens on the configured port.
@@ -237,15 +240,15 @@ def status(data_dir: str | None, json: bool) -> int:
     attention = _read_attention(url) if url else None
     watching = _describe_watching()
     missing_target = _describe_missing_target()
+    runs = list_runs(path)
     if json:
         document = {**server, **(attention.to_json() if attention else {})}
-        if watching:
-            document["guard"] = watching
-        if missing_target:
-            document["target"] = missing_target
-        output.print_json(document)
+        optional = {"guard": watching, "target": missing_target, "runs": msgspec.to_builtins(runs)}
+        output.print_json(document | {name: value for name, value in optional.items() if value})
     else:
         output.print_text(_describe_server(server, holder))
+        for run in runs:
+            output.print_text(run.describe())
         if attention:
             _print_attention(attention)
         if watching:
@@ -382,8 +385,14 @@ def find_version(url: str) -> str | None:
 @data_dir_option
 @json_option
 def stop(data_dir: str | None, json: bool) -> None:
-    """Stop the server on this machine. Agents can only read until `claudebench up` or a restart of the machine."""
+    """Stop the server on this machine, and its background runs.
+
+    Agents can only read until `claudebench up` or a restart of the machine.
+    """
     path = load(data_dir=data_dir).data_dir
+    holder = DataDir(path).find_holder()
+    if holder and holder.url:  # first, because they need the server to release their tasks
+        stop_runs(path, output.print_note, url=on_loopback(holder.url))
     starter = ServerStarter(path)
     starter.set_state(stopped=True)  # blocks automatic starts
     was_running = stop_server(path)  # before taking `start.lock`, which a hanging start would never release
@@ -431,7 +440,7 @@ def stop_server(data_dir: Path) -> bool:
     directory = DataDir(data_dir)
     holder = directory.find_holder()
     if holder and holder.pid:
-        if not _has_open(holder.pid, directory.path / "lock"):
+        if not has_open(holder.pid, directory.path / "lock"):
             raise SettingsError(f"the server of {directory.path} runs in a container or as another user; stop it there")
         with suppress(ProcessLookupError):
             os.kill(holder.pid, signal.SIGTERM)
@@ -451,16 +460,6 @@ def replacing_data(data_dir: Path) -> Iterator[None]:
         yield
         if remembered:
             starter.write(REMEMBERED, {**remembered, "automatic": False})
-
-
-def _has_open(pid: int, file: Path) -> bool:
-    """Return whether a process has a file open. This detects a process id that was recorded inside a container."""
-    import psutil
-
-    try:
-        return any(open_file.path == str(file) for open_file in psutil.Process(pid).open_files())
-    except psutil.Error:
-        return False
 
 
 def _wait_until_stopped(directory: DataDir, pid: int) -> None:

@@ -23,6 +23,7 @@ from claudebench.base.identity import ROLES
 from claudebench.base.machine.lock_file import describe_old_server
 from claudebench.base.machine.member_token import parse_token
 from claudebench.base.machine.membership import find_membership, membership_folder
+from claudebench.base.machine.project import list_worktree_folders
 from claudebench.base.machine.repository import find_root
 from claudebench.base.machine.workspace import (
     EXACT,
@@ -41,6 +42,7 @@ from claudebench.cli.setup import background, restart, user_service
 from claudebench.client.address import find_own_server, read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError, TimedOut, Unauthorized, Unavailable, UnknownCommand
+from claudebench.work.runner.background_runs import stop_runs
 
 if TYPE_CHECKING:
     from claudebench.agents.doctor.checks import AgentCheck
@@ -407,6 +409,8 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
     if dry_run:
         return show_changes(backups.remove(files, dry_run=True), json=json)
     DataDir(data_dir).create()
+    if is_full_uninstall:  # their agents would lose the guard
+        stop_runs(data_dir, output.print_note)
     with backups.locked():
         installed = {file.agent for file in backups.find_installed(files)}
         if backups.remove(files, dry_run=True).changes:
@@ -419,13 +423,14 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
     paths = sorted(str(change.path) for change in changes)
     if is_full_uninstall and not failures:
         _leave_shared_server()
+    worktree_folders = list_worktree_folders() if is_full_uninstall else []
     if json:
         output.print_json({"restored": paths, "failed": failures})
-    elif paths:
+    else:
         restored = installed - failures.keys()
-        _print_restored(paths, [selected.program for selected in agents if selected.name in restored], data_dir)
-    elif not failures:
-        output.print_text("  nothing to restore")
+        programs = [selected.program for selected in agents if selected.name in restored]
+        _print_restored(paths, programs, data_dir, has_failed=bool(failures))
+        _print_worktrees(worktree_folders)
     _print_failures(failures, "not restored")
     return errors.FAILED if failures else 0
 
@@ -437,8 +442,21 @@ def _leave_shared_server() -> None:
         output.print_note(f"  left {membership.url}; for a server of your own: claudebench init")
 
 
-def _print_restored(paths: list[str], programs: list[str], data_dir: Path) -> None:
+def _print_worktrees(folders: list[Path]) -> None:
+    for folder in folders:
+        output.print_text(f"  worktrees remain in {folder}")
+    if folders:
+        output.print_text(
+            "  they can hold unmerged work; after deleting them, type in the repository: git worktree prune"
+        )
+
+
+def _print_restored(paths: list[str], programs: list[str], data_dir: Path, *, has_failed: bool) -> None:
     """Print the files that `uninstall` restored, and what the user must still stop, delete or restart."""
+    if not paths:
+        if not has_failed:
+            output.print_text("  nothing to restore")
+        return
     output.print_text(f"  restored {', '.join(paths)}")
     if DataDir(data_dir).find_holder():
         output.print_text("  the server keeps running (stop it: claudebench stop)")

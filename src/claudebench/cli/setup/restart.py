@@ -32,6 +32,7 @@ from claudebench.cli.setup import background, user_service
 from claudebench.client.address import on_loopback, read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
+from claudebench.work.runner.background_runs import STOP_COMMAND, list_runs
 
 if TYPE_CHECKING:
     from claudebench.agents.doctor.supported import Agent
@@ -85,6 +86,12 @@ def restart(data_dir: str | None, json: bool) -> int:
             lines.append(f"the data from before the update is in {backup}")
         lines += describe_renewal(outcome)
         output.print_text("\n  ".join(lines))
+    for run in list_runs(path):
+        if not run.has_ended and run.build != running_build():
+            output.print_note(
+                f"the background run in {run.repository} still has the former version; "
+                f"type `{STOP_COMMAND}` there, and start it again"
+            )
     return errors.FAILED if outcome.failures else 0
 
 

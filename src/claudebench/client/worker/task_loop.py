@@ -181,7 +181,7 @@ class TaskLoop:
             ClaudeBenchError: the server refused the registration, or no longer accepts the token.
             RuntimeError: too many functions could not be interrupted.
         """
-        await self._register()
+        await self.register()
         if self.is_stopping:
             return
         lending = self._claims.lend_slots(poll_s=HEARTBEAT_S)
@@ -210,7 +210,7 @@ class TaskLoop:
     async def run_one(self, claim: Callable[[str], dict[str, Any] | None]) -> None:
         """Register, and run only the task that `claim` then starts for its instance id, if it returns its JSON."""
         self.throttle(jobs_max=0, is_awaited=False)
-        await self._register()
+        await self.register()
         if task_json := claim(self.instance_id):
             self._claims.start(task_json)
         await self.run(until_empty=True)
@@ -238,7 +238,7 @@ class TaskLoop:
             log.error("%s", self._fatal_error)
             self.stop(self._stop_within_s)
 
-    async def _register(self) -> None:
+    async def register(self) -> None:
         """Register this worker with the server. Retry while that is unavailable or busy, until the loop is stopped."""
         while not self.is_stopping:
             try:

@@ -8,7 +8,7 @@ import secrets
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from claudebench.base.amounts import describe_usage
 from claudebench.base.identity import SANDBOX_ROLE
@@ -18,7 +18,7 @@ from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.client.worker.outcome import log, show_log
 from claudebench.client.worker.stop_signals import stopped_by_signals
 from claudebench.client.worker.task_loop import TaskLoop
-from claudebench.errors import ClaudeBenchError, join_names
+from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.work.forge.links import find_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.plan import TargetFails
@@ -60,6 +60,16 @@ if TYPE_CHECKING:
 
 AGENT_TIMEOUT_H = 2  # the default time limit of one run of an agent
 STOP_WITHIN_S = 30.0  # how long running tasks may continue after a stop signal
+
+
+class RunObserver(Protocol):
+    """Follows a background run."""
+
+    def on_start(self, client: AsyncClient) -> None:
+        """Handle the start: the worker is registered, has claimed nothing, and asks nothing more."""
+
+    def on_drained(self, pauses: Sequence[str]) -> None:
+        """Handle the end of a run with `until_empty`, in which nothing more can run, possibly because of pauses."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -318,7 +328,9 @@ async def open_worker(
         yield worker
 
 
-async def run_worker(client: AsyncClient, plan: WorkerPlan, view: ProgressView) -> bool:
+async def run_worker(
+    client: AsyncClient, plan: WorkerPlan, view: ProgressView, observer: RunObserver | None = None
+) -> bool:
     """Run tasks until a signal stops the worker or, with `until_empty`, until nothing more can run.
 
     Return whether the run has succeeded. Only a run with `until_empty` can fail.
@@ -334,15 +346,17 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, view: ProgressView) 
         if not plan.until_empty:
             await _report_waiting(programs, loop, plan, view.emit)
         with view.show(), stopped_by_signals(loop, STOP_WITHIN_S):
+            if observer:
+                await _report_start(observer, worker)
             show_log()
             log.setLevel(logging.WARNING)  # the view already shows each task
             await worker.run()
             is_published = await worker.publish() if plan.until_empty else True
+        if observer and not loop.is_stopping:
+            observer.on_drained(programs.pool.reasons)
 
         if programs.budgets:
-            usage = await programs.budgets.count_run()
-            if description := describe_usage(usage):
-                view.emit(ProgressEvent(ProgressKind.USAGE, f"this run: {description}", json_fields={"usage": usage}))
+            await _report_usage(programs.budgets, view.emit)
 
         if not plan.until_empty:
             return True
@@ -356,6 +370,19 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, view: ProgressView) 
         # The run has succeeded unless a task has failed since it began.
         last_failure = await _find_last_failure(client)
         return last_failure is None or last_failure == failure_before_run
+
+
+async def _report_start(observer: RunObserver, worker: ProgramWorker) -> None:
+    if worker.programs.pool.reasons:  # the view has shown them
+        raise SettingsError("no background run was started, because it could not take a task")
+    await worker.loop.register()
+    observer.on_start(worker.programs.client)
+
+
+async def _report_usage(budgets: WorkerBudgets, emit: Emit) -> None:
+    usage = await budgets.count_run()
+    if description := describe_usage(usage):
+        emit(ProgressEvent(ProgressKind.USAGE, f"this run: {description}", json_fields={"usage": usage}))
 
 
 async def _open_for_backlog(

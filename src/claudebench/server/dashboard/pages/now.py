@@ -29,6 +29,7 @@ from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
 from claudebench.work.review.status import QUEUE_COLUMNS, ChangeStatus
 from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, count_waiting, describe_waiting
+from claudebench.work.runner.background_runs import BackgroundRun, list_runs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -85,6 +86,7 @@ async def read_now(page: PageRequest) -> PageContent:
         "installed_agents": await asyncio.to_thread(_find_agents) if is_new else [],
         "data_dir": page.app.settings.data_dir,
         "watching": describe_watching(await page.app.services[RuleLoader].load(cwd=None)),
+        "ended_runs": await _read_ended_runs(page),
         "settled": answered.calls,
         "workers": workers,
         "usage": usage,
@@ -129,6 +131,14 @@ def _choose_column(status: ChangeStatus) -> ChangeStatus:
 def _find_usage(rows: Sequence[UsageRow], day: str) -> UsageRow:
     """Return the row of a day, or an empty row if nothing was used on it."""
     return next((row for row in rows if row.group["day"] == day), UsageRow.empty())
+
+
+async def _read_ended_runs(page: PageRequest) -> list[BackgroundRun]:
+    """Return the background runs of the server's own machine whose end no terminal has shown."""
+    if page.identity.is_guest:
+        return []
+    runs = await asyncio.to_thread(list_runs, page.app.settings.data_dir)
+    return [run for run in runs if run.was_cut_short and page.workspace in {"", run.workspace}]
 
 
 async def _had_agents(page: PageRequest) -> bool:

@@ -52,6 +52,7 @@ from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from pathlib import Path
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.records.change import CheckResult
@@ -67,6 +68,10 @@ if TYPE_CHECKING:
 ASK = "ask"
 """The value of `--check` with which the user chooses the commands again."""
 CHOOSE_AGAIN = f"To choose again, type: claudebench work --check {ASK}"
+NOT_CONFIRMED = (
+    "the user has not confirmed this project's setup and check; "
+    "ask them to type this in a terminal: claudebench work --detach"
+)
 
 
 class RemoteTarget(NamedTuple):
@@ -88,6 +93,7 @@ class ProjectOptions(NamedTuple):
     target: str | None = None
     pull_target: RemoteTarget | None = None
     takes_issues: bool = False
+    is_for_agent: bool = False  # only the confirmed commands may run, and none are saved
 
 
 @dataclass(slots=True)
@@ -232,7 +238,10 @@ class ProjectChooser:
         self._project = await confirm_included_files(self._repository, self._project, self._dialogue)
         ci = await self._read_ci()
         team = await self._read_team_commands()
-        commands = self._from_options(team) or self._from_team(team) or self._from_saved_if_current(ci)
+        if self._options.is_for_agent:
+            commands = self._from_confirmed(team)
+        else:
+            commands = self._from_options(team) or self._from_team(team) or self._from_saved_if_current(ci)
         if commands and not self._confirm_derived(self._with_setup_option(commands)):
             commands = None
         self._offer_variable_ports(commands, ci)
@@ -293,6 +302,14 @@ class ProjectChooser:
         if team and started_in and not _is_within(started_in, team.directory):
             return None
         return team
+
+    def _from_confirmed(self, team: ProjectCommands | None) -> ProjectCommands | None:
+        saved = require_confirmed(self._checkout.main)
+        commands = self._from_saved()
+        is_team_answered = not team or team == commands or team.digest == saved.team_digest
+        if not commands or not is_team_answered:
+            raise SettingsError(NOT_CONFIRMED)
+        return commands
 
     def _from_options(self, team: ProjectCommands | None) -> ProjectCommands | None:
         check = self._options.check
@@ -491,6 +508,14 @@ class ProjectChooser:
             note,
             trial,
         )
+
+
+def require_confirmed(main_checkout: Path) -> Project:
+    """Return the saved settings. Raise `SettingsError` unless they are the user's choice, and have passed."""
+    saved = load(main_checkout)
+    if not saved or not saved.verified or saved.unconfirmed:
+        raise SettingsError(NOT_CONFIRMED)
+    return saved
 
 
 def _new_project(checkout: Checkout, options: ProjectOptions) -> Project:

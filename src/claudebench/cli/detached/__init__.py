@@ -1,0 +1,1 @@
+"""Runs of `claudebench work` in the background."""
