@@ -11,6 +11,7 @@ from tests.forge.test_pull_branches import write_program
 from tests.forge.test_pull_sync import PolledShop, polled, shop
 from tests.integration.repositories import git
 from tests.support.gitea import LABEL, PASSWORD, REVIEWER, STRANGER, LineRemark
+from tests.support.images import PNG
 
 from claudebench.client.records.pull_request import PullRequestState
 from claudebench.errors import InvalidParams
@@ -188,3 +189,23 @@ async def test_a_missing_scope_needs_the_user(shop: BranchShop) -> None:
     await shop.add("")
     assert (await shop.run("echo one > new"), len(shop.runs)) == (["asked"], 1)
     assert not public_question_key(await shop.user.task.get("t-1"))
+
+
+async def test_an_issue_brings_only_its_attachments(forge_user: ForgeUser, hosted: HostedRepository) -> None:
+    """Those of a private repository reach the agent without the token. Local files and other URLs do not."""
+    hosted.call("PATCH", "", {"private": True})
+    (forge_user.home / "private.png").write_bytes(PNG)
+    number = hosted.open_issue("WRITE list fixed", labelled=False)
+    uuid = hosted.attach(number, PNG)
+    images = f'![a](/attachments/{uuid}) <img width="9" alt="b" src="attachments/{uuid}"> ![c](~/private.png)'
+    hosted.call("PATCH", f"/issues/{number}", {"body": f"{images} ![d]({hosted.url}/raw/main/list)"})
+    hosted.add_label(number)
+
+    forge_user.work("--issues", LABEL)
+    await forge_user.wait_for_task(await forge_user.task_of(number), lambda task: task["status"] == "completed")
+
+    prompt = (forge_user.seen / "t-1.prompts").read_text()
+    assert f"image-1.png is /attachments/{uuid}" in prompt
+    assert f"image-2.png is attachments/{uuid}" in prompt
+    assert prompt.count("it is not an attachment") == 2
+    assert not any(forge_user.token in file.read_text() for file in forge_user.seen.iterdir())

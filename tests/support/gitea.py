@@ -196,6 +196,18 @@ class HostedRepository:
             self.add_label(number)
         return number
 
+    def attach(self, number: int, image: bytes) -> str:
+        """Upload an image to an issue, and return its UUID."""
+        start = b'--end\r\nContent-Disposition: form-data; name="attachment"; filename="a.png"\r\n\r\n'
+        headers = {
+            "Content-Type": "multipart/form-data; boundary=end",
+            "Authorization": f"Bearer {self.gitea.tokens[OWNER]}",
+        }
+        path = f"/api/v1/repos/{self.full_name}/issues/{number}/assets"
+        with closing(HTTPConnection("127.0.0.1", self.gitea.port, timeout=WAIT_S)) as connection:
+            connection.request("POST", path, start + image + b"\r\n--end--\r\n", headers)
+            return str(json.load(connection.getresponse())["uuid"])
+
     def issue(self, number: int) -> Json:
         """Return an issue."""
         return dict(self.call("GET", f"/issues/{number}"))

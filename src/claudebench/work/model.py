@@ -394,6 +394,17 @@ class WorktreeLocation(msgspec.Struct, frozen=True, rename="camel", omit_default
     temporary: str = ""
 
 
+class MissingImage(msgspec.Struct, frozen=True):
+    """An image that a task names by its path or URL, and why its agent did not get it."""
+
+    source: str
+    reason: str
+
+    def __str__(self) -> str:
+        """Return both in one line."""
+        return f"{self.source}: {self.reason}"
+
+
 class WorkerMetadata(msgspec.Struct, frozen=True, rename="camel"):
     """The keys that a worker writes into a task's metadata. In an update, an unset key keeps its value.
 
@@ -401,12 +412,14 @@ class WorkerMetadata(msgspec.Struct, frozen=True, rename="camel"):
         worktree: None once it has been removed.
         agent: the program that ran last, with its model if one was chosen.
         planned_in_sandbox: a sandboxed agent wrote the task's planned parts.
+        missing_images: the images that the last run did not get.
     """
 
     worktree: WorktreeLocation | UnsetType | None = UNSET
     agent: str | UnsetType = UNSET
     changed_files: TaskFiles | UnsetType | None = UNSET
     planned_in_sandbox: bool | UnsetType = UNSET
+    missing_images: list[MissingImage] | UnsetType = UNSET
 
     def to_json(self) -> dict[str, Any]:
         """Return the keys that are set, for `task.update`."""

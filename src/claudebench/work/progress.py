@@ -40,6 +40,7 @@ class ProgressKind(Enum):
     PUSH_REFUSED = auto()
     LEFT_OUT = auto()
     NOT_APPROVED = auto()
+    NO_IMAGE = auto()
     RESTARTED = auto()
     LANDED = auto()
     PUSHED = auto()
@@ -138,6 +139,7 @@ LABELS = {
     ProgressKind.LEFT_OUT: "left out",
     ProgressKind.RESTARTED: "restarted",
     ProgressKind.NOT_APPROVED: "not approved",
+    ProgressKind.NO_IMAGE: "no image",
     ProgressKind.LANDED: "landed",
     ProgressKind.PUSHED: "pushed",
     ProgressKind.KEPT: "kept",

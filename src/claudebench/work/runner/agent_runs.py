@@ -43,6 +43,7 @@ from claudebench.work.programs.runner import TaskInterrupted
 from claudebench.work.progress import ProgressKind
 from claudebench.work.runner.changed_files import reporting_changed_files
 from claudebench.work.runner.feedback import describe_rejection, lend_logs
+from claudebench.work.runner.images.lending import ImageLender
 from claudebench.work.runner.prompts import (
     IN_PULL_REQUEST,
     DependencySummary,
@@ -255,7 +256,8 @@ async def _write_assignment(
     feedback = await _collect_feedback(attempt, worktree, task, is_resumed=bool(conversation))
     if feedback:
         task_json["feedback"] = feedback.to_json(round_=state.failures + 1)
-    briefing = briefing._replace(feedback=feedback, is_interrupted=is_interrupted)
+    images = await ImageLender(attempt, worktree.files, task).lend()
+    briefing = briefing._replace(feedback=feedback, is_interrupted=is_interrupted, images=images)
     prompt = write_prompt(briefing, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     save_conversation = partial(_save_conversation, worktree)
@@ -303,7 +305,7 @@ def _describe_next_steps(attempt: CodingAttempt, worktree: Worktree) -> str:
     checker = attempt.repository.checker
     command = attempt.repository.project.check
     if is_script(command):
-        path = lend_file(worktree.files, checker.command, f"{command}\n")
+        path = lend_file(worktree.files, checker.command, f"{command}\n".encode())
         command = shlex.join(["sh", "-e", path] if path else ["sh", "-ec", command])
     rewritten = checker.rewritten.read()
     check = describe_check(command, checker.usual_s, is_exclusive=checker.is_exclusive, rewritten=rewritten)

@@ -125,7 +125,7 @@ async def lend_logs(feedback: Feedback, files: WorktreeDirectory, mask: Callable
     failures = []
     for number, failure in enumerate(feedback.failures, start=1):
         log = await asyncio.to_thread(mask, logs.read(failure.log_id))
-        log_file = lend_file(files, f"failure-{number}.log", log) if log else ""
+        log_file = lend_file(files, f"failure-{number}.log", log.encode()) if log else ""
         failures.append(replace(fit_failure(failure, mask), log_file=to_utf8(log_file)))
     return replace(feedback, failures=failures)
 

@@ -83,6 +83,7 @@ class TaskBriefing(NamedTuple):
     parent: ParentSummary | None = None
     feedback: Feedback = NO_FEEDBACK
     is_interrupted: bool = False  # an agent has begun this round, and could not finish it
+    images: str = ""  # where the task's images are, and which are missing
 
 
 def describe_check(command: str, usual_s: float, *, is_exclusive: bool = False, rewritten: Collection[str] = ()) -> str:
@@ -125,7 +126,7 @@ def write_prompt(
         sections.append("\n".join(["It builds on these completed tasks:", *dependencies]))
     if comments:
         sections.append("\n".join(["Comments and questions on the task, oldest first:", *comments]))
-    sections.append(_describe_drop(change))
+    sections += [briefing.images, _describe_drop(change)]
     if not worktree.is_new or briefing.is_interrupted or feedback or change.saved_branch:
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")
     if manifests := ", ".join(map(to_utf8, worktree.stale_manifests[:NAMES_MAX])):

@@ -28,7 +28,8 @@ PATHS = (".claude/CLAUDE.md", ".claude/rules/*.md", ".github/copilot-instruction
 """The files that they read at the top of a repository, as Git's pathspecs."""
 FILES_MAX = 200
 LOG_FOLDER = ".claudebench-logs"
-LOG_IGNORE_RULES = b"# ClaudeBench removes this folder after the run.\n*\n"
+# Gemini refuses to open an ignored file, but it does not understand this character class as Git does.
+LOG_IGNORE_RULES = b"# ClaudeBench removes this folder after the run.\n[[:print:]]*\n"
 
 
 async def lend_instructions(files: WorktreeDirectory) -> None:
@@ -40,8 +41,8 @@ async def lend_instructions(files: WorktreeDirectory) -> None:
     _lend(files, texts)
 
 
-def lend_file(files: WorktreeDirectory, name: str, text: str) -> str:
-    """Add a log or a script to the files of `lend_instructions`. Return its path, or '' if there is no room for it.
+def lend_file(files: WorktreeDirectory, name: str, content: bytes) -> str:
+    """Add a log, a script or an image to the files of `lend_instructions`. Return its path, or '' if it has no room.
 
     It lies in the agent's own folder, because sandboxes and some agents allow no reading elsewhere.
     """
@@ -52,7 +53,7 @@ def lend_file(files: WorktreeDirectory, name: str, text: str) -> str:
         return ""
     if _has_room(files, rules):  # so that the agent's own commits lack it too
         _lend(files, {rules: LOG_IGNORE_RULES})
-    _lend(files, {path: text.encode()})
+    _lend(files, {path: content})
     return str(files.path / path) if (files.path / path).is_file() else ""
 
 

@@ -71,13 +71,18 @@ async def open_forge(git: Git, remote: str) -> AsyncIterator[Forge]:
 @asynccontextmanager
 async def open_issue_forge(git: Git, repository: ForgeRepository) -> AsyncIterator[Forge]:
     """Open the repository of an issue's URL, which may come from anyone. `git` need not be in a checkout."""
-    remotes = await git.run("remote", codes=(0, 128))
-    sites = {found.site for remote in remotes.split() for found in await _list_repositories(git, remote)}
-    login = await _find_login(repository, is_remote=repository.site in sites)
+    login = await find_issue_login(git, repository)
     if login is None:
         raise _missing_token(repository)
     async with open_login(replace(login, repository=await with_former_key(git, login.repository))) as forge:
         yield forge
+
+
+async def find_issue_login(git: Git, repository: ForgeRepository) -> ForgeLogin | None:
+    """Return the token for the repository of an issue's URL, or None if the user has none for its host."""
+    remotes = await git.run("remote", codes=(0, 128))
+    sites = {found.site for remote in remotes.split() for found in await _list_repositories(git, remote)}
+    return await _find_login(repository, is_remote=repository.site in sites)
 
 
 def parse_issue_url(url: str) -> tuple[ForgeRepository, int] | None:

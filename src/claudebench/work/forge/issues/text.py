@@ -29,7 +29,7 @@ HIDDEN_MARKUP = re.compile(
     """,
     re.IGNORECASE | re.DOTALL | re.VERBOSE,
 )
-ADDRESS_ATTRIBUTE = re.compile(r'\b(?:src|href)="https?://[^\s"]{1,2000}"')
+ADDRESS_ATTRIBUTE = re.compile(r'\b(?:src|href)="(?:https?://[^\s"]{1,2000}|/?attachments/[0-9a-f-]{36})"')
 DEPENDENCY_PHRASE = re.compile(
     r"(?<!not )(?<!no longer )(?<!~~)\b(?:depends on|blocked by)((?:(?:[\s:*,&-]|and|\[[ x]\]){0,20}#\d{1,9}\b)+)",
     re.IGNORECASE,

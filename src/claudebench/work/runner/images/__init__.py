@@ -1,0 +1,1 @@
+"""Gives an agent the images that its task names, as files."""
