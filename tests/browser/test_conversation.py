@@ -22,6 +22,19 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 HOSTILE = '</div><div class="said is-user"><img src=x> [a](https://evil.example) ![b](x) \u202e ' + "w" * 200
+MARKDOWN = f"""###### Two options
+[https://bank.example@x](https://evil.example/bank) ![a](https://evil.example/a.png) [run](javascript:alert(1))
+<img src="//evil.example/b.png"><script src="//evil.example/c.js"></script>
+
+| | Cost |{" wide |" * 40}
+|:-:|--:|{"---|" * 40}
+| `soft` | {"w" * 200} |
+
+> - 1. `{"w" * 200}`
+
+```sql
+{"w" * 200}
+```"""
 RECORD_NOTIFICATIONS = """() => {
   localStorage.setItem("alerts-notify", "on");
   window.shown = [];
@@ -81,10 +94,70 @@ async def test_output_cannot_pose_as_the_user(watched: WatchedTask) -> None:
     await expect(page.locator(".delivery")).to_have_text("waiting")
     await expect(page.locator("#facts")).to_contain_text("claude Model haiku")
     await expect(page.locator("#takeover code")).to_have_text("claudebench task takeover t-1")
-    await expect(page.locator("main img, #conversation a, main details[open]")).to_have_count(0)
+    await expect(page.locator("main img, main details[open]")).to_have_count(0)
+    await expect(page.locator("#conversation a")).to_have_text(["https://evil.example"] * 2)
     assert "\u202e" not in await page.inner_text("main")
     await check_layout(page)
     await expect(page.locator("#comment")).to_be_in_viewport(ratio=1)
+
+
+async def test_markdown_is_rendered_and_loads_nothing(watched: WatchedTask) -> None:
+    """On each page that shows a question, it is formatted and accessible, and no request leaves the dashboard."""
+    page = watched.page
+    origin = page.url.partition("/tasks")[0]
+    requests: list[str] = []
+    page.on("request", lambda request: requests.append(request.url))
+    missing = [{"source": HOSTILE, "reason": "its host is not found"}]
+    await watched.client.call("task.update", id="t-1", updates={"metadata": {"missingImages": missing}})
+    await watched.client.call("task.ask", **watched.held, question=MARKDOWN)
+    await page.get_by_text("The agent did not get an image.").click()
+    await expect(page.locator("#missing-images li")).to_contain_text("its host is not found")
+    await check_layout(page)
+
+    for path in ("/tasks/shop/t-1", "/", "/w/shop/review?id=t-1"):
+        await page.goto(path)
+        question = page.locator(".markdown", has_text="Two options")
+        await expect(question.get_by_role("columnheader", name="Cost")).to_be_attached()
+        await expect(question.locator("a")).to_have_text(["https://evil.example/bank", "https://evil.example/a.png"])
+        await expect(question.locator("img, script, h1, h2, h3, h4, h5, h6")).to_have_count(0)
+        await check_layout(page)
+    assert [url for url in requests if not url.startswith(origin)] == []
+
+
+async def test_an_edit_loses_nothing(watched: WatchedTask) -> None:
+    """Typing outlasts updates and Escape. Another's edit is kept, or is shown before it is replaced."""
+    page = watched.page
+    await page.get_by_role("button", name="Edit").click()
+    await expect(page.locator("#edit-effect")).to_contain_text("its agent is not told")
+    await expect(page.get_by_role("textbox", name="Agent optional")).not_to_be_editable()
+    await page.get_by_label("Description").fill("My **details**")
+    await page.keyboard.press("Escape")
+    await page.get_by_role("button", name="Edit").click()
+    await expect(page.get_by_label("Title")).to_be_visible()
+
+    await watched.client.call("task.release", **watched.held)
+    await watched.client.call("task.update", id="t-1", updates={"description": "Their details", "priority": 7})
+    await expect(page.locator("#edit-effect")).to_contain_text("The next agent")
+    await page.get_by_role("textbox", name="Agent optional").fill("codex")
+    await page.get_by_role("button", name="Save").click()
+    await expect(page.locator("#edit-conflict pre")).to_have_text("New description: Their details")
+    assert (await watched.client.call("task.get", id="t-1"))["description"] == "Their details"
+    await check_layout(page)
+    await page.get_by_role("button", name="Save").click()
+
+    await expect(page.locator("#request strong")).to_have_text("details")
+    task = await watched.client.call("task.get", id="t-1")
+    assert (task["text"], task["priority"], task["agent"]) == (HOSTILE, 7, "codex")
+
+    await page.get_by_role("button", name="Edit").click()
+    await expect(page.get_by_label("Priority")).to_have_value("7")
+    await page.get_by_label("Title").fill("Sort orders")
+    await page.get_by_label("Description").fill("")
+    await page.get_by_label("Priority").fill("0")
+    await page.keyboard.press("Enter")
+    await expect(page.locator(".title")).to_have_text("Sort orders")
+    task = await watched.client.call("task.get", id="t-1")
+    assert (task.get("description"), task["priority"]) == (None, 0)
 
 
 async def test_the_end_is_followed_until_the_user_scrolls_up(watched: WatchedTask) -> None:

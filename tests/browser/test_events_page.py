@@ -88,6 +88,21 @@ async def test_a_search_replaces_the_log(team: SampleTeam, page: Page) -> None:
     await expect(page.locator("#event-rows tr")).to_have_count(2)
 
 
+async def test_long_names_leave_an_event_readable_on_a_phone(team: SampleTeam, page: Page) -> None:
+    """Its type is shown in full, and its row has a few lines."""
+    type_ = "x.change.revision_recorded"
+    async with team.server.client(workspace="shop") as client:
+        worker = {"instanceId": "work-anns-macbook-pro-48213"}
+        await client.call("event.emit", worker, type=type_, subject="claudebench/landed")
+    await page.set_viewport_size({"width": 390, "height": 800})
+    await page.goto(f"/events?q=type:{type_}")
+
+    link = page.get_by_role("link", name=type_)
+    await expect(link).to_be_in_viewport()
+    assert await link.evaluate("(link) => link.scrollWidth <= link.clientWidth")
+    assert await link.evaluate("(link) => link.closest('tr').offsetHeight") < 130
+
+
 async def test_a_form_calls_its_command(team: SampleTeam, page: Page) -> None:
     """A form calls the real command in the chosen repository, shows the reply, and the same call for a terminal."""
     await page.goto("/commands")

@@ -1,23 +1,17 @@
 """A task's conversation: its output, its comments and the ends of its attempts, in the order of time.
 
-Only a comment that the server has marked as an instruction is shown as the user's message. Output has no such kind,
-and an agent's Markdown can produce no link, image, heading or HTML.
+Only a comment that the server has marked as an instruction is shown as the user's message. Output has no such kind.
 """
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import TYPE_CHECKING, Literal, NamedTuple
-
-from markdown_it import MarkdownIt
-from markupsafe import Markup
 
 from claudebench.client.records import old_sentences
 from claudebench.client.worker.job import NOTE_START, OutputKind
 from claudebench.core.telemetry.timestamps import unix_ms
-from claudebench.server.dashboard.rendering import show_controls
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -31,7 +25,6 @@ ENTRIES_MAX = 3_000  # if the user asks for earlier ones
 ENTRY_CHARACTERS_MAX = 12_000
 CUT_START = "[Only the end is shown. `claudebench task output` prints all of it.]\n"
 _COLOUR = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\r(?=\n)")
-_MARKDOWN = MarkdownIt("zero", {"breaks": True}).enable(["backticks", "emphasis", "fence", "list", "newline"])
 
 
 @dataclass(slots=True)
@@ -57,15 +50,12 @@ class Conversation(NamedTuple):
 def build_conversation(
     parts: Sequence[TaskOutputPart], task: Task, notes: Iterable[ConversationEntry], limit: int
 ) -> Conversation:
-    """Return the latest `limit` entries, and all of the user's messages. Hostile Markdown can make this slow."""
+    """Return the latest `limit` entries, and all of the user's messages."""
     entries = [_read_comment(number, comment, task) for number, comment in enumerate(task.comments or [])]
     entries += [_read_part(part) for part in parts if part.text.strip()]
     entries += notes
     entries.sort(key=lambda entry: entry.at_ms)
     shown = [entry for entry in entries[:-limit] if entry.kind == "instruction"] + entries[-limit:]
-    for entry in shown:
-        if entry.kind == "message":
-            entry.text = _render_markdown(entry.text)
     return Conversation(shown, len(entries) - len(shown))
 
 
@@ -98,8 +88,3 @@ def _read_part(part: TaskOutputPart) -> ConversationEntry:
     elif kind == "call":
         text = "\n".join(line.removeprefix("> ") for line in text.split("\n"))
     return ConversationEntry(f"output-{part.id}", unix_ms(part.at), kind, text)
-
-
-@lru_cache(maxsize=2 * ENTRIES_SHOWN)
-def _render_markdown(text: str) -> Markup:
-    return Markup(_MARKDOWN.render(show_controls(text)))  # noqa: S704 - the renderer escapes all text

@@ -12,12 +12,20 @@ if TYPE_CHECKING:
 
 EXACT_MAX = 10_000
 VALUE_CHARACTERS = 1000
+UNSEEN_BUT_HARMLESS = "\n\t\u00a0\u202f\u200c\u200d"  # line breaks, and what French, Persian and emoji need
 JSON_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"?|([:,])|[{}]')
 
 
 def format_count(count: int) -> str:
     """Return a number of tasks: exact below 10,000, else rounded."""
     return f"{count:,}" if count < EXACT_MAX else f"≈ {round(count, -2):,}"
+
+
+def show_controls(text: str) -> str:
+    """Return a text with its control characters escaped. Bidirectional controls could otherwise disguise it."""
+    if text.isprintable() or text.replace("\n", "").replace("\t", "").isprintable():
+        return text
+    return "".join(char if char.isprintable() or char in UNSEEN_BUT_HARMLESS else repr(char)[1:-1] for char in text)
 
 
 def begin_sentence(text: str) -> str:

@@ -21,8 +21,10 @@ from claudebench.errors import ClaudeBenchError, count_noun
 from claudebench.server.dashboard.assets import asset_url
 from claudebench.server.dashboard.attention import read_attention
 from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
-from claudebench.server.dashboard.formats import begin_sentence
+from claudebench.server.dashboard.formats import begin_sentence, show_controls
+from claudebench.server.dashboard.markdown import render_markdown
 from claudebench.server.dashboard.page import KEYS, SECTIONS, SERVER_SECTIONS, PageContent
+from claudebench.server.dashboard.workerless import DETACHED_WORK
 from claudebench.server.transports.http import HttpResponse
 from claudebench.work.review.status import ChangeStatus, NextCommand
 
@@ -46,7 +48,6 @@ HEADERS = (
 OPTION = re.compile(r"(?<!\S)(--?\w)")
 CODE_SPAN = re.compile(r"(?<!`)(`{1,2})([^`\n]+)\1(?!`)")
 EMPTY_LINES = re.compile(r"\n\s*\n")
-UNSEEN_BUT_HARMLESS = "\n\t\u00a0\u202f\u200c\u200d"  # line breaks, and what French, Persian and emoji need
 _short_names = ContextVar[dict[str, str]]("short_names")  # macros do not receive the values of a page
 
 
@@ -66,7 +67,8 @@ async def render(content: PageContent, page: PageRequest) -> HttpResponse:
     names = shorten_workspaces(page.app.services[Workspaces].visible_to(page.identity))
     _short_names.set(names)
     template = _environment().get_template(content.template)
-    body = template.render(
+    body = await asyncio.to_thread(  # hostile Markdown is slow, and must not hold up the commands
+        template.render,
         content.values,
         title=content.title,
         page=page,
@@ -123,23 +125,16 @@ def _environment() -> Environment:
     environment.globals |= {"asset": asset_url, "icon": icon, "since": since, "clock": clock}
     environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
     environment.globals |= {"member_of": member_of, "count_noun": count_noun}
-    environment.globals |= {"ChangeStatus": ChangeStatus, "NextCommand": NextCommand}
+    environment.globals |= {"ChangeStatus": ChangeStatus, "NextCommand": NextCommand, "DETACHED_WORK": DETACHED_WORK}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
-    environment.filters |= {"code_spans": format_code_spans}
+    environment.filters |= {"code_spans": format_code_spans, "markdown": render_markdown}
     return environment
 
 
 def finalize(value: object) -> object:
     """Return what a template writes for a value. Jinja2 calls this before it escapes the value."""
     return show_controls(value) if isinstance(value, str) and not isinstance(value, Markup) else value
-
-
-def show_controls(text: str) -> str:
-    """Return a text with its control characters escaped. Bidirectional controls could otherwise disguise it."""
-    if text.isprintable() or text.replace("\n", "").replace("\t", "").isprintable():
-        return text
-    return "".join(char if char.isprintable() or char in UNSEEN_BUT_HARMLESS else repr(char)[1:-1] for char in text)
 
 
 def format_command(text: str) -> Markup:

@@ -68,6 +68,11 @@ class ChangeStatus(StrEnum):
         return self.traits.words
 
     @property
+    def has_agent_text(self) -> bool:
+        """Whether the task's question is an agent's prose, as opposed to findings that the user approves."""
+        return self in {ChangeStatus.QUESTION, ChangeStatus.PARTIAL, ChangeStatus.NO_REPORT, ChangeStatus.NO_CHANGE}
+
+    @property
     def heading(self) -> ChangeStatus:
         """The status under which review lists and counts it."""
         return self.traits.listed_under or self

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 import pytest_asyncio
+from tests.support.colleagues import Colleague
 from tests.support.pages import read_page
 from tests.support.sample_changes import begin_task
 
@@ -123,3 +124,17 @@ async def test_a_conversation_is_masked_and_limited(tmp_path: Path) -> None:
     assert "The first words" not in latest
     assert "The first words" in whole
     assert "ijklmnop" not in whole
+
+
+async def test_the_pages_name_the_command_until_a_worker_runs(tmp_path: Path) -> None:
+    """An agent's session does not count as a worker, because it takes no task by itself."""
+    paths = ("/", "/tasks", "/tasks/default/t-1")
+    async with serve(tmp_path / "data") as server, server.client() as client:
+        await client.call("task.create", text="Sort orders")
+        await Colleague(client, tmp_path, "claude-code").join()
+        before = [await read_page(client, path) for path in paths]
+        await client.call("system.register", instanceId="w", roles=[])
+        after = [await read_page(client, path) for path in paths]
+
+    assert all("claudebench work --detach" in re.sub("<[^>]*>", "", page) for page in before)
+    assert not any("No worker runs" in page for page in after)

@@ -27,6 +27,7 @@ from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
+from claudebench.server.dashboard.workerless import find_workerless
 from claudebench.work.review.status import QUEUE_COLUMNS, ChangeStatus
 from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, count_waiting, describe_waiting
 from claudebench.work.runner.background_runs import BackgroundRun, list_runs
@@ -89,6 +90,7 @@ async def read_now(page: PageRequest) -> PageContent:
         "ended_runs": await _read_ended_runs(page),
         "settled": answered.calls,
         "workers": workers,
+        "workerless": await find_workerless(page, [name for name, backlog in backlogs.items() if backlog.pending]),
         "usage": usage,
         "days": days,
         "fill_days": lambda rows: [_find_usage(rows, day) for day in days],

@@ -35,6 +35,7 @@ from claudebench.server.dashboard.conversation import (
 )
 from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
+from claudebench.server.dashboard.workerless import needs_worker
 from claudebench.server.transports.http import encode_json
 from claudebench.work.domains.backlog import explanation as explanation_commands
 from claudebench.work.domains.changes import changes as change_commands
@@ -328,6 +329,7 @@ async def read_task(page: PageRequest) -> PageContent:
     sessions = await _read_sessions(page, workspace, agents)
     holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
     is_open = task.status in {"pending", "in_progress"}
+    why = await page.read(explanation_commands.why, TaskIdRequest(id=id_), workspace) if is_open else None
     saved = await read_saved_calls(page, workspace, id_) if attempts else None
     session = sessions.get(agents[0]) if agents else None
     program = read_metadata(client_task).agent or (str(item.change.author) if item.change else "")
@@ -347,7 +349,8 @@ async def read_task(page: PageRequest) -> PageContent:
         "task": task,
         "item": item,
         "created_ms": unix_ms(task.created_at),
-        "why": await page.read(explanation_commands.why, TaskIdRequest(id=id_), workspace) if is_open else None,
+        "why": why,
+        "needs_worker": needs_worker(why),
         "holder": holder.session if holder else None,
         "path": read_path(events),
         "attempts": attempts,
@@ -356,6 +359,7 @@ async def read_task(page: PageRequest) -> PageContent:
         "history": history[:EVENTS_SHOWN],
         "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
         "files": _collect_files(client_task, item.change, saved, _find_files(page, attempts, sessions)),
+        "missing_images": read_metadata(client_task).missing_images,
         "saved": saved,
         "conversation": await _read_conversation(page, workspace, task, history),
         "result": describe_json(task.result) if task.result else "",
@@ -428,7 +432,7 @@ async def _read_conversation(
         ConversationEntry(f"note-{line.id}", line.at_ms, "note", f"{line.agent} {line.text}") for line in boundaries
     ]
     limit = ENTRIES_MAX if "all" in page.query else ENTRIES_SHOWN
-    return await asyncio.to_thread(build_conversation, parts, task, reversed(notes), limit)
+    return build_conversation(parts, task, reversed(notes), limit)
 
 
 async def _read_output(page: PageRequest, workspace: str, task: Task) -> list[TaskOutputPart]:

@@ -17,6 +17,7 @@ from claudebench.server.dashboard.formats import format_count
 from claudebench.server.dashboard.page import PageContent, read_record
 from claudebench.server.dashboard.pages.task import STATES, TaskRow, as_client_task, read_task
 from claudebench.server.dashboard.search_text import parse_search
+from claudebench.server.dashboard.workerless import find_workerless
 from claudebench.work.domains.changes import changes as change_commands
 from claudebench.work.domains.changes.model import ChangeListRequest
 from claudebench.work.review.items import read_item
@@ -184,6 +185,7 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "is_known_state": state in {"", *STATUSES, *PENDING_KINDS},
         "totals": {status: sum(numbers[status] for numbers in counts.values()) for status in STATUSES},
         "groups": groups,
+        "workerless": await find_workerless(page, [name for name, numbers in counts.items() if numbers["pending"]]),
         "usage": {} if is_board else await _read_usage(page, [row for group in groups for row in group.rows]),
         "workspaces": await page.workspaces(),
         "default_workspace": page.app.resolve_workspace("", page.identity),  # '' selects the caller's default workspace
