@@ -286,7 +286,8 @@ def _run_backlog(
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs, forge)
     plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice, forge=forge)
     if detached:
-        return _start(client, replace(plan, name="background"), detached.display, detached)
+        plan = replace(plan, name="background", is_background=True)
+        return _start(client, plan, detached.display, detached)
     return _start(client, plan, WorkerDisplay(json=worker_options.json))
 
 

@@ -265,14 +265,14 @@ class ChangeCommands(CommandGroup):
     def end_run(
         self, *, waiting: int | None = None, asking: int | None = None, unfinished: int | None = None,
         failed: int | None = None, pull_requests: int | None = None, unopened: int | None = None,
-        idle_ms: int | None = None, **options: Unpack[CallOptions],
+        idle_ms: int | None = None, stays: bool | None = None, **options: Unpack[CallOptions],
     ) -> ChangeEndRunResult:
         """Notify the caller's user that a worker has run out of tasks. Workers that end together cause one notice."""
         summary = given(
             waiting=waiting, asking=asking, unfinished=unfinished, failed=failed, pullRequests=pull_requests,
             unopened=unopened,
         )
-        return self._run("change.end_run", ChangeEndRunResult, options, summary=summary, idleMs=idle_ms)
+        return self._run("change.end_run", ChangeEndRunResult, options, summary=summary, idleMs=idle_ms, stays=stays)
 
     def finish_drop(
         self, series: str, term: int, id: str, *, is_merged: bool | None = None, **options: Unpack[CallOptions],

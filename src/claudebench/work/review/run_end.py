@@ -38,10 +38,10 @@ class RunEndReporter:
     """Reports what waits for the user when a worker has run out of tasks.
 
     For a worker that stays, the next task begins a new run. `keeps_polling` means that the idle worker still follows a
-    forge, so it must not seem to have exited.
+    forge, so it must not seem to have exited. Nor must one that `stays` in the background.
     """
 
-    def __init__(self, client: AsyncClient, emit: Emit, *, keeps_polling: bool = False) -> None:
+    def __init__(self, client: AsyncClient, emit: Emit, *, keeps_polling: bool = False, stays: bool = False) -> None:
         self._client = client
         self._emit = emit
         self._member: str | None = None  # the user for whom the worker runs; its first task shows that
@@ -49,6 +49,7 @@ class RunEndReporter:
         self._worked_s: float | None = None  # when the last attempt ended, unless that has been reported
         self._has_reported = False
         self._keeps_polling = keeps_polling
+        self._stays = stays
 
     def record_attempt(self, job: Job) -> None:
         """Record that an attempt has just ended."""
@@ -66,6 +67,9 @@ class RunEndReporter:
 
     async def finish(self, *, is_stopped: bool) -> None:
         """Report the end of the worker, unless there is no news. The user who has stopped it needs no notification."""
+        if self._stays:
+            self._stays = False
+            self._has_reported = False
         if self._keeps_polling:  # its reports so far have not listed the pull requests
             self._keeps_polling = False
             self._has_reported = False
@@ -101,9 +105,12 @@ class RunEndReporter:
                 pull_requests=summary.pull_requests,
                 unopened=summary.unopened,
                 idle_ms=idle_ms,
+                stays=self._stays or None,
                 timeout_s=REPLY_WITHIN_S,
             )
-        headline = "agents are idle, and polling continues" if self._keeps_polling else "the run has ended"
+        headline = "agents are idle" if self._stays else "the run has ended"
+        if self._keeps_polling:
+            headline = "agents are idle, and polling continues"
         self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{headline}: {summary.describe()}"))
         if pull_requests and not self._keeps_polling:
             await self._show_pull_requests(pull_requests)

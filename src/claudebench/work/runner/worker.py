@@ -104,6 +104,7 @@ class WorkerPlan:
     budget: str | None = None
     repair_task: str | None = None
     until_empty: bool = False
+    is_background: bool = False
 
 
 class ProjectChanged(Exception):
@@ -229,7 +230,8 @@ class MergeQueueWorker(ProgramWorker):
         )
         self._repair = TargetRepair(self._runner, self.loop, view.emit)
         keeps_polling = bool(connection) and not plan.until_empty
-        self._run_end = RunEndReporter(programs.client, view.emit, keeps_polling=keeps_polling)
+        stays = plan.is_background and not plan.until_empty
+        self._run_end = RunEndReporter(programs.client, view.emit, keeps_polling=keeps_polling, stays=stays)
         self._forge: ForgeRun | None = None
         if connection:
             from claudebench.work.runner import forge_run  # noqa: PLC0415 - slow to import, and only for a forge

@@ -164,6 +164,12 @@ async def test_a_run_outlives_its_terminal_and_carries_out_a_merge(shop: Backgro
 
     await eventually((backlog.shop / "t-1").exists)
     assert "has been running for" in (await shop.run("status")).out
+
+    async def read_notices() -> list[str]:
+        return [notice["text"] for notice in (await backlog.client.call("problem.list"))["runNotices"]]
+
+    (notice,) = await eventually(read_notices)
+    assert "are idle" in notice
     log = (await shop.run("logs", "--work")).out
     assert "t-1   landed" in log
     assert "code=" not in log

@@ -33,6 +33,7 @@ SCRIPTS = (END_RUN,)
 class ChangeEndRunRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
     summary: Annotated[RunSummary, Meta(description="What the run has left for its user")]
     idle_ms: Annotated[int, Meta(ge=0, le=2**40, description="Time since the worker's last task ended")] = 0
+    stays: Annotated[bool, Meta(description="Whether the worker continues in the background")] = False
 
 
 class ChangeEndRunResult(msgspec.Struct):
@@ -61,8 +62,8 @@ class RunNotices:
     async def add(self, origin: Origin, request: ChangeEndRunRequest, member: str) -> Change[ChangeEndRunResult]:
         """Store a notice, unless an earlier one covers the run."""
         place = without_hash(origin.workspace)
-        # A worker usually stays to look after its pull requests.
-        headline = f"Agents in {place} are idle" if request.summary.pull_requests else f"The run in {place} has ended"
+        stays = request.stays or request.summary.pull_requests  # a worker usually looks after its pull requests
+        headline = f"Agents in {place} are idle" if stays else f"The run in {place} has ended"
         text = f"{headline}: {request.summary.describe()}"
         payload = msgspec.json.encode(RunEnded(request.summary))
         position, is_new = await self.connection.change(END_RUN, origin, request.idle_ms, text, payload)
