@@ -132,6 +132,22 @@ async def test_a_drop_ends_the_running_check(backlog: Backlog, first_try: str) -
     assert backlog.texts("cancelled") == ["its change was dropped"]
 
 
+async def test_a_running_dependant_of_a_rejected_change_is_reported_as_waiting(backlog: Backlog) -> None:
+    """The worker names the task for which it waits, and does not call it cancelled."""
+    await backlog.add(
+        "if [ -e first ]; then touch ~/revising; wait_until [ -e ~/go ]; touch better; else touch first; fi"
+    )
+    await backlog.add("touch ~/writing; wait_until [ -e ~/go ]; touch second", dependsOn=["t-1"])
+
+    async with backlog.working():
+        await backlog.wait_for_file("writing")
+        await backlog.decide("change.reject", "t-1", reason="Improve it")
+        await backlog.wait_for_file("revising")
+        backlog.release()
+
+    assert (backlog.texts("released"), backlog.texts("cancelled")) == (["it waits for t-1"], [])
+
+
 async def test_the_dependant_of_a_dropped_change_is_reported_as_waiting(backlog: Backlog) -> None:
     """The worker that evicts it does not promise that it continues."""
     await backlog.add("")

@@ -15,7 +15,7 @@ from claudebench.errors import ClaudeBenchError
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import TaskResult, is_taken_over
+from claudebench.work.model import TaskResult, is_taken_over, list_names
 from claudebench.work.programs.runner import ProgramNotStarted, TaskInterrupted
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.runner.screening import ChangeStopped
@@ -79,6 +79,8 @@ class AttemptReports:
                     end = AttemptEnd(ProgressKind.TAKEN_OVER, job.text)
                 elif job.cancel_reason == "lost":
                     end = await _describe_loss(client, job)
+                elif may_be_taken:
+                    end = await _describe_wait(client, job) or end
                 if isinstance(error, AskUser) and await _is_reply_to_review(client, job, error):
                     end = AttemptEnd(ProgressKind.REPLIED, end.reason)
             finally:
@@ -144,7 +146,18 @@ async def _describe_loss(client: AsyncClient, job: Job) -> AttemptEnd:
             return AttemptEnd(ProgressKind.RELEASED, "its change was evicted")
         if change.state == ChangeState.DROPPED:
             return AttemptEnd(ProgressKind.CANCELLED, "its change was dropped")
-    return CANCELLED["lost"]
+    return await _describe_wait(client, job) or CANCELLED["lost"]
+
+
+async def _describe_wait(client: AsyncClient, job: Job) -> AttemptEnd | None:
+    """Return the outcome for a task that waits again, as after the rejection of a dependency. Otherwise None."""
+    with suppress(ClaudeBenchError):
+        task = await client.task.get(job.id, timeout_s=HEARTBEAT_TIMEOUT_S)
+        if task.status == "pending" and task.question:
+            return AttemptEnd(ProgressKind.RELEASED, "it waits for your decision")
+        if task.status == "pending" and task.open_dependencies:
+            return AttemptEnd(ProgressKind.RELEASED, f"it waits for {list_names(task.open_dependencies)}")
+    return None
 
 
 async def _find_pull_request(client: AsyncClient, job: Job) -> PullRequestRecord | None:
