@@ -64,8 +64,7 @@ async def test_a_held_task_names_its_holder(ledger: Ledger) -> None:
 
     assert (held.status, held.reason) == ("in_progress", "in_progress")
     assert held.explanation == (
-        "w has worked on it for 3 min. Its last request was 2 s ago. "
-        "If no other one follows within 3 s, the task is free again."
+        "w has worked on it for 3 min. Its last request was 2 s ago. It keeps the task for as long as it is alive."
     )
     assert (reserved.status, reserved.reason) == ("pending", "reserved")
     assert "Its lease ends in 10 min." in leased.explanation

@@ -218,11 +218,8 @@ def _explain_holder(task_id: str, facts: TaskReason) -> Explanation:
         obstacle = describe_obstacle(facts.change)
         progress = f"{status.words}; it {obstacle}" if obstacle else status.words
         return Explanation(f"Its change: {progress}. {holder} holds the task until the change has landed.")
-    end = (
-        f"Its {facts.ending} ends in {left}"
-        if facts.ending
-        else f"If no other one follows within {left}, the task is free again"
-    )
+    # A worker's heartbeats continue while its program is stuck, so their deadline is no promise.
+    end = f"Its {facts.ending} ends in {left}" if facts.ending else "It keeps the task for as long as it is alive"
     return Explanation(f"{holder} has worked on it for {_duration(facts.now_ms - facts.since_ms)}. {state}. {end}.")
 
 
