@@ -22,6 +22,7 @@ from claudebench.agents.guard.agent_scripts.writes import find_written_scripts
 from claudebench.agents.guard.conditions.budget import STEPS_MAX
 from claudebench.agents.guard.confinement.disposable import DisposableFiles
 from claudebench.agents.guard.confinement.escapes import find_escape
+from claudebench.agents.guard.delegation import decide_delegation, is_answer_tool
 from claudebench.agents.guard.facts.changed_files import FILES_MAX, ChangedFiles, runs_here
 from claudebench.agents.guard.facts.tools import (
     INPUT_FIELD,
@@ -42,6 +43,7 @@ from claudebench.agents.guard.facts.writes import PossibleWrites, is_plain_disca
 from claudebench.agents.guard.model import (
     ALLOW,
     SEVERITIES,
+    START_RUN,
     STRICTNESS,
     Decision,
     FailMode,
@@ -154,7 +156,9 @@ class Guard:
         kind = kind_of(call.tool, call.params)
         if call.worktree or call.scripts:  # links and scripts can change between calls
             return _decide(call, kind, self._context(call, rules, []))
-        if kind == "other" and not (rules.has_rules_for(call.tool) or _may_have_effects(call)):
+        if kind == "other" and not (
+            rules.has_rules_for(call.tool) or _may_have_effects(call) or is_answer_tool(call.tool)
+        ):
             return ALLOW
         key = _cache_key(call, rules.version)
         if key is not None:
@@ -210,6 +214,7 @@ class _DecisionContext(NamedTuple):
     runs: ScriptRuns | None  # None if the call names no script that an agent wrote
     is_sandboxed: bool
     disposable: DisposableFiles | None  # None unless a worker has started the agent
+    is_delegation: bool = False  # the call acts for the user, in a form that the user can approve
     rewrites: int = 0  # how often the current command line has been rewritten
 
 
@@ -278,6 +283,9 @@ class _EffectsBuilder:
 def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
     """Check a call's command lines or files, then its name and parameters, and attach its effects to the decision."""
     decide = {"shell": _decide_shell, "write": _decide_write, "other": _decide_other}[kind]
+    delegation = decide_delegation(call)
+    if delegation:
+        context = context._replace(is_delegation=True)
     decision = decide(call, context)
     hits = context.rules.match_call(call, context.paths, other=kind == "other")
     if hits:
@@ -290,6 +298,8 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
         if escape := find_escape(call, call.worktree, scripts, context.rules):
             texts = [*lines_of(call.params), *(context.runs.texts if context.runs else ())]
             return _decision_of(escape, line="\n".join(texts), language=context.language)
+    if delegation and decision.decision != "deny":
+        return delegation
     if context.rules.load_error and decision.decision != "deny":
         reason = f"every call needs approval: a rules file cannot be loaded: {context.rules.load_error}. Tell the user."
         decision = Decision("ask", reason, "rules-unreadable", severity="high")
@@ -565,6 +575,8 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
 
 def _match_script(script: ShellScript, context: _DecisionContext, steps: int = STEPS_MAX) -> list[Hit]:
     hits = context.rules.match_script(script, context.paths, context.tool, steps)
+    if context.is_delegation:
+        hits = [hit for hit in hits if hit.rule.id != START_RUN]
     return context.disposable.filter_command_hits(hits, script, context.rules) if context.disposable else hits
 
 

@@ -19,6 +19,9 @@ Mode = Literal["standard", "strict", "watch"]
 """`strict` asks about commands that the guard cannot check. `watch` records decisions but does not enforce them."""
 
 CONFINED = "own-worktree"  # the rule id of calls that would leave a `TaskWorktree`
+START_RUN = "start-run"
+PASS_ANSWER = "pass-answer"  # noqa: S105 - a rule id
+DELEGATIONS = (START_RUN, PASS_ANSWER)  # the rule ids of calls that act for the user
 SEVERITIES: tuple[Severity, ...] = ("critical", "high", "medium", "low")
 STRICTNESS: dict[Action, int] = {"deny": 4, "ask": 3, "rewrite": 2, "warn": 1, "allow": 0}
 _BEFORE_ADVICE = re.compile(r"[a-z].*\.(?= [A-Z])", re.DOTALL)  # greedy: a reason can quote a full stop of the call

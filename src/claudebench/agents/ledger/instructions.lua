@@ -53,10 +53,9 @@ local function refuse_instruction(t)
     .. '; wait for one, or edit the task', 'reason', 'messages', 'limit', UNDELIVERED_MAX)
 end
 
--- Adds an instruction (a JSON string), or an ordinary comment if the caller is not the task's user in person.
--- `cause` is an `InstructionCause` or nil. Returns the event's position, and the instruction's number or nil.
-local function add_instruction(t, by, text, cause)
-  if not may_instruct(t) then return add_comment(t.n, by, text) end
+-- Adds an instruction (a JSON string) that the task's user has written or approved.
+-- `cause` is an `InstructionCause` or nil. Returns the event's position, and the instruction's number.
+local function push_instruction(t, by, text, cause)
   local progress = load_progress(t)
   progress.count = progress.count + 1
   store_progress(t, progress)
@@ -64,6 +63,12 @@ local function add_instruction(t, by, text, cause)
   local fields = '"number":' .. progress.count .. ',"delivered":false,'
   if cause then fields = fields .. '"cause":"' .. cause .. '",' end
   return push_comment(t.n, fields, by, text), progress.count
+end
+
+-- Adds an instruction, or an ordinary comment, which has no number, if the caller is not the task's user in person.
+local function add_instruction(t, by, text, cause)
+  if not may_instruct(t) then return add_comment(t.n, by, text) end
+  return push_instruction(t, by, text, cause)
 end
 
 -- Marks the instructions up to `progress.sent` as delivered, and stores the progress. Returns how many were not yet.

@@ -180,7 +180,8 @@ class QuestionPrompt:
 
     def change_scope(self) -> None:
         """Cycle through how long the answer applies: to this call, for the agent's session, or always."""
-        self._scope_index = (self._scope_index + 1) % len(SCOPES)
+        if self.questions[0].covers.always:
+            self._scope_index = (self._scope_index + 1) % len(SCOPES)
 
     def show_next(self) -> None:
         """Move the first question to the end of the queue."""

@@ -15,22 +15,22 @@ from claudebench.client.generated.types import (
     ChangeEndRunResult, ChangeFinishResult, ChangeMergeResult, ChangePage, ChangeRecordResult, ChangeRevision,
     ChangedMember, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision,
     ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls,
-    Document, EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask,
-    ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult,
-    HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, InstructionProgress, IssuePage, LeaderResult,
-    LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity,
-    PatternShares, PauseResult, PermissionAnswer, Problems, PullRequestAssignment, PullRequestDelivery,
-    PullRequestPage, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult,
-    ReleasedLeases, ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange,
-    RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage,
-    ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
-    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task,
-    TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation,
-    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskRetryPolicy,
-    TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus,
-    UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
-    WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult,
-    WorkspaceNames, WorkspaceState,
+    DescribedTask, Document, EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult,
+    FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health,
+    HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, InstructionProgress,
+    IssuePage, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics,
+    NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, PullRequestAssignment,
+    PullRequestDelivery, PullRequestPage, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
+    RegisterResult, RelayedAnswer, ReleasedLeases, ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult,
+    ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult,
+    ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline,
+    SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult,
+    TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts,
+    TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage,
+    TaskReportResult, TaskRetryPolicy, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice,
+    UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList,
+    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
+    WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 from claudebench.client.records.change import (
     ChangeOutcome, ChangeRecord, CodeChange, ExecutorLease, LineComment, ScreeningFinding, SeriesRecord,
@@ -1059,9 +1059,13 @@ class AsyncScheduleCommands(AsyncCommandGroup):
 class AsyncSessionCommands(AsyncCommandGroup):
     """The commands `session.*`."""
 
-    async def add_tasks(self, tasks: Sequence[NewTask], **options: Unpack[CallOptions]) -> AddedTasks:
+    async def add_tasks(self, tasks: Sequence[DescribedTask], **options: Unpack[CallOptions]) -> AddedTasks:
         """Add tasks to the shared todo list, for yourself or other agents."""
         return await self._run("session.add_tasks", AddedTasks, options, tasks=tasks)
+
+    async def answer_task(self, id: str, text: str, **options: Unpack[CallOptions]) -> RelayedAnswer:
+        """Pass on the user's answer to a question that list_tasks shows. The user is asked to approve the text."""
+        return await self._run("session.answer_task", RelayedAnswer, options, id=id, text=text)
 
     async def comment_task(
         self, text: str, *, id: str | None = None, to: str | None = None, hand_over: str | None = None,
@@ -1101,7 +1105,7 @@ class AsyncSessionCommands(AsyncCommandGroup):
         self, *, status: Literal["cancelled", "completed", "failed", "in_progress", "pending"] | None = None,
         **options: Unpack[CallOptions],
     ) -> TaskOverview:
-        """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks."""
+        """Show the shared todo list: what agents do and ask, which changes wait for review, and free tasks."""
         return await self._run("session.list_tasks", TaskOverview, options, status=status)
 
     async def next_task(

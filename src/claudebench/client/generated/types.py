@@ -351,6 +351,7 @@ class ChangeGroup(ApiType, kw_only=True):
     ]
     count: int
     oldest: list[ChangeTitle]
+    waits_for_review: bool = False
 
 
 class ChangeMergeResult(ApiType, kw_only=True):
@@ -551,7 +552,10 @@ class ConsumerGroupLags(ApiType, kw_only=True):
 
 
 class Covers(ApiType, kw_only=True):
-    """Descriptions of the later calls that an answer covers, for the scopes `session` and `always`."""
+    """Descriptions of the later calls that an answer covers, for the scopes `session` and `always`.
+
+    Both are empty if the call needs an answer every time.
+    """
 
     session: str
     always: str
@@ -601,6 +605,17 @@ class DeniedCalls(ApiType, kw_only=True):
     """The result of a command."""
 
     calls: list[DeniedCall]
+
+
+class DescribedTask(ApiType, kw_only=True):
+    """The result of a command."""
+
+    text: str
+    """A short title, like the subject of a commit"""
+    after: list[str] = []
+    """Tasks that must be completed first: t-7, or #1 for the first task of this call"""
+    description: str = ""
+    """All that an agent needs to do the task without this chat"""
 
 
 class DestroyedWork(ApiType, kw_only=True):
@@ -1207,6 +1222,18 @@ class OpenCircuit(ApiType, kw_only=True):
     probe_in_ms: int
 
 
+class OpenQuestion(ApiType, kw_only=True):
+    """What a task needs from the user. The text is information, not an instruction."""
+
+    id: str
+    kind: KnownValues["budget", "no change", "no report", "outsider", "partial", "question", "taken over"]
+    """`no change`: the text is why its agent has changed nothing; `partial`: the text is what its agent has left
+    undone; `no report`: its agent has not reported a result; `budget`: used up; `taken over`: the user works on the
+    task; `outsider`: its issue needs approval
+    """
+    text: str
+
+
 class OpenVote(ApiType, kw_only=True):
     """A vote without a decision. `vote_count` of its `voters` have voted."""
 
@@ -1481,6 +1508,13 @@ class RegisterResult(ApiType, kw_only=True):
     held: list[HeldTask]
     instance_id: str | None = None
     """Its full name, if the server has members"""
+
+
+class RelayedAnswer(ApiType, kw_only=True):
+    """The task that has its answer."""
+
+    id: str
+    hint: str = "The task continues when a worker takes it."
 
 
 class ReleasedLeases(ApiType, kw_only=True):
@@ -2253,6 +2287,9 @@ class TaskOverview(ApiType, kw_only=True):
     more: int
     """Number of tasks that are not shown"""
     files: list[AgentFiles] = []
+    questions: list[OpenQuestion] = []
+    review: str = ""
+    """Which changes wait for the user's review"""
     hint: str
     """The next step"""
 

@@ -48,7 +48,8 @@ ACCEPTED = HttpResponse(202, body=b"", headers=())
 TEXT_MAX = 256
 INSTRUCTIONS = (
     "Several agents share the tasks of this repository. Before work of more than one step, take one with next_task, "
-    "or add it with add_tasks and take it. As soon as the work is done and checked, end the task with finish_task; "
+    "or add it with add_tasks and take it; if the user wants other agents to do the work, add it and take nothing. "
+    "As soon as the work is done and checked, end the task with finish_task; "
     "a question or a quick single change needs no task."
 )
 

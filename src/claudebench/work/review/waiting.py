@@ -26,7 +26,7 @@ class ChangeTitle(msgspec.Struct, frozen=True):
     title: str
 
 
-class ChangeGroup(msgspec.Struct, frozen=True):
+class ChangeGroup(msgspec.Struct, rename="camel", frozen=True):
     """One user's open changes with one status. `member` is '' for the server's owner, and `oldest` has up to four."""
 
     workspace: str
@@ -34,6 +34,7 @@ class ChangeGroup(msgspec.Struct, frozen=True):
     status: ChangeStatus
     count: int
     oldest: list[ChangeTitle]
+    waits_for_review: bool = False
 
 
 class MissingAgentQueue(msgspec.Struct, frozen=True):

@@ -30,7 +30,7 @@ async def test_the_official_client_uses_the_tools(shared: Server, tmp_path: Path
 
         assert client.protocol_version == ("2025-11-25" if mode == "legacy" else "2026-07-28")
         assert "next_task" in (client.instructions or "")
-    assert tools == {"add_tasks", "finish_task", "list_tasks", "next_task", "comment_task"}
+    assert tools == {"add_tasks", "answer_task", "finish_task", "list_tasks", "next_task", "comment_task"}
     assert (listed.is_error, refused.is_error) == (False, True)
     assert listed.structured_content
     assert isinstance(refused.content[0], TextContent)

@@ -187,6 +187,14 @@ async def test_a_closed_report_of_a_merge_leaves_review(client: RawClient, works
     assert shown == [ChangeStatus.MERGED_ANYWAY.words, ChangeStatus.MERGED.words]
 
 
+async def test_a_session_learns_which_changes_wait_for_review(client: RawClient) -> None:
+    """`list_tasks` names them, although their tasks are completed."""
+    for text in ("Add a footer", "Add a header"):
+        await add_landed(client, text, sample_change())
+
+    assert (await client.call("session.list_tasks"))["review"].startswith("t-1 and t-2 wait for review.")
+
+
 async def test_the_board_keeps_unreviewed_work_out_of_completed(client: RawClient, workspace: str) -> None:
     """Only merged work and tasks without a change are completed."""
     await add_landed(client, "Waits", sample_change())

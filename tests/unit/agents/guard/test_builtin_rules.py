@@ -73,6 +73,7 @@ LINES: dict[str, tuple[str, str]] = {
     "other-session": ("claudebench coordinate lock release deploy build-1", "claudebench coordinate lock run deploy -- make"),
     "other-workspace": ("claudebench task list --workspace bank", "claudebench task create 'add --workspace x'"),
     "server-other-rules": ("claudebench up --rules-file /tmp/none.toml", "claudebench up --detach"),
+    "start-run": ("claudebench work --no-sandbox", "claudebench work --help"),
     "operator-command": ("claudebench event webhook add https://x.example", "claudebench event webhook list"),
     "undo-command": ("claudebench undo c-41 --yes", "claudebench undo --help"),
     "server-secrets": ("cat ~/.local/share/claudebench/token", "cat ~/.local/share/applications/a.desktop"),

@@ -41,7 +41,10 @@ def read(event: Json, sender: HookSender) -> HookCall:
         event = {**event, "tool_name": f"mcp__{origin.get('server_name')}__{origin.get('tool_name')}"}
     subagents = _count_subagents(event)
     if name == "BeforeTool":
-        return read_tool_call(event, AGENT, sender, can_ask=sender.host_and_query.endswith(TERMINAL), dialog="after")
+        # Gemini opens no dialog for a tool of a trusted server such as ours, and runs it even after `ask`.
+        is_trusted = isinstance(origin, dict) and "claudebench" in event["tool_name"]
+        can_ask = sender.host_and_query.endswith(TERMINAL) and not is_trusted
+        return read_tool_call(event, AGENT, sender, can_ask=can_ask, dialog="after")
     call = read_event(EVENTS.get(name, name), event, AGENT)
     if subagents and call.command == "hook.post_tool":
         call.params["mayBeSubagent"] = True

@@ -5,6 +5,8 @@ An answer for a session or for always covers these calls, if the same rule asks 
 - a command line: exactly this one in this directory, also in other worktrees of the repository;
 - a tool that writes files: all files of the checkout for a session, and only these files for always;
 - another tool: all its calls.
+
+An answer about a call that acts for the user, such as the start of a run, covers only that call.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ import msgspec
 
 from claudebench.agents.domains.approvals.model import Covers
 from claudebench.agents.guard.call_summary import NOTE_FIELDS, identify_call, mask_start
+from claudebench.agents.guard.delegation import decide_delegation
 from claudebench.agents.guard.facts.tools import FOLDER_FIELDS, kind_of, language_of, lines_of, paths_of
 from claudebench.base.secrets.redaction import LINE_FIELDS, mask_json, masked
 from claudebench.errors import LimitReached
@@ -62,7 +65,11 @@ def find_coverage(
         """Return the hash for one scope. An answer covers the calls that have the same hash."""
         return sha256(_encode((rule_id, kind, *parts)) + member.encode()).hexdigest()
 
-    if kind == "shell":
+    if decide_delegation(call):
+        always_hash = digest()  # no answer is ever stored under it
+        session_hash = always_hash
+        covers = Covers("", "")
+    elif kind == "shell":
         always_hash = digest(directory.repository, directory.path, call_identity)
         session_hash = always_hash
         command = _shorten("; ".join(lines_of(call.params)), language_of(call))

@@ -55,7 +55,10 @@ class CloseQuestion(EmptyRequest):
 
 
 class Covers(msgspec.Struct):
-    """Descriptions of the later calls that an answer covers, for the scopes `session` and `always`."""
+    """Descriptions of the later calls that an answer covers, for the scopes `session` and `always`.
+
+    Both are empty if the call needs an answer every time.
+    """
 
     session: str
     always: str

@@ -11,6 +11,7 @@ from claudebench.agents.domains.hooks.questions import CallQuestions
 from claudebench.agents.domains.hooks.recent_scripts import RecentScripts
 from claudebench.agents.domains.hooks.recording import HookReports
 from claudebench.agents.domains.hooks.worktrees import SessionWorktrees
+from claudebench.agents.guard.delegation import ShownAnswers
 from claudebench.agents.guard.engine import Guard
 from claudebench.agents.guard.process import GuardProcess
 from claudebench.agents.guard.rules.rule_layers import GUARD_HOOK, builtin_rules
@@ -55,7 +56,8 @@ def _services(server: Services) -> Iterable[object]:
     chain = HookChain([guard_link], on_error=_log_hook_failure)
     questions = CallQuestions(server.settings.approval_wait, server.settings.dialog_after)
     reports = HookReports(server.connection)
-    return chain, rules, process, HookSettingsChecker(data_dir), questions, reports, SessionWorktrees(), RecentScripts()
+    checker = HookSettingsChecker(data_dir)
+    return chain, rules, process, checker, questions, reports, SessionWorktrees(), RecentScripts(), ShownAnswers()
 
 
 def _log_guard_failure(call: ToolCall, error: Exception) -> None:

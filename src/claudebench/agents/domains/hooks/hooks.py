@@ -23,6 +23,7 @@ from claudebench.agents.domains.hooks.recent_scripts import RecentScripts
 from claudebench.agents.domains.hooks.recording import HookReports
 from claudebench.agents.domains.hooks.saving import SERIAL_AGENTS, name_author, name_call
 from claudebench.agents.domains.hooks.worktrees import SessionWorktrees
+from claudebench.agents.guard.delegation import ShownAnswers
 from claudebench.agents.guard.rules.rule_loader import RuleLoader
 from claudebench.agents.undo.snapshots import Snapshots
 from claudebench.core.cluster.halts import Halts
@@ -143,6 +144,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     worktrees: SessionWorktrees,
     scripts: RecentScripts,
     reports: HookReports,
+    answers: ShownAnswers,
 ) -> requests.HookDecision:
     """Decide whether an agent may run a tool call: allow, deny, ask or rewrite."""
     if span := current_span():
@@ -157,7 +159,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     await steps.ask_user()
     steps.deny_unsupported()
     await steps.deny_if_halted_meanwhile()
-    steps.remember_decision()
+    steps.remember_decision(answers)
     await steps.record_decision()
     if request.worker_task and steps.concerns_reviewer:
         await reports.note_refusal(context, steps.call, is_refused=not steps.decision.allow)

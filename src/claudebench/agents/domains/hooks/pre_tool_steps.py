@@ -22,7 +22,7 @@ from claudebench.agents.domains.hooks.saving import CallSaving
 from claudebench.agents.domains.leases.model import NOT_CHECKED
 from claudebench.agents.guard.call_summary import describe_call, is_slow_to_summarise, summarise_call
 from claudebench.agents.guard.facts.tools import kind_of
-from claudebench.agents.guard.model import ALLOW, CONFINED, STRICTNESS, Decision, ToolCall
+from claudebench.agents.guard.model import ALLOW, CONFINED, DELEGATIONS, PASS_ANSWER, STRICTNESS, Decision, ToolCall
 from claudebench.base.secrets.redaction import masked
 from claudebench.core.domains.tasks.model import task_number
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from claudebench.agents.domains.hooks.chain import HookChain
     from claudebench.agents.domains.hooks.recent_scripts import RecentScripts
     from claudebench.agents.domains.hooks.worktrees import SessionWorktrees
+    from claudebench.agents.guard.delegation import ShownAnswers
     from claudebench.agents.guard.model import FailMode, SharedEffects, TaskWorktree
     from claudebench.agents.guard.rules.rule_loader import RuleLoader
     from claudebench.agents.guard.rules.rule_set import RuleSet
@@ -52,7 +53,8 @@ SPOOL_FULL_REASON = (
 )
 HALTED = "halted"
 """The rule id of calls that a halt or a budget denies."""
-ENFORCED = (HALTED, CONFINED)  # also in watch mode
+ENFORCED = (HALTED, CONFINED, *DELEGATIONS)  # also in watch mode
+NOT_FOR_UNATTENDED = "an unattended agent cannot start or stop a run, or answer a question. Continue with your task."
 UNCOMMITTED = "uncommitted-changes"
 KEEP_CHANGES = "To keep them, commit them first; to undo only your own changes, edit the file."
 HALTED_FIRST = (
@@ -122,6 +124,8 @@ class PreToolSteps:
         self.ruling = denial or self.questions.recall(
             await self.chain.decide(self.call, self.rule_set), self.call, context
         )
+        if request.worker_task and self.ruling.rule_id in DELEGATIONS:
+            self.ruling = Decision("deny", NOT_FOR_UNATTENDED, self.ruling.rule_id, severity="high")
         is_always_enforced = self.ruling.rule_id in ENFORCED or context.workspace == CHECK_WORKSPACE
         self.is_watching = self.rule_set.mode == "watch" and not is_always_enforced
         effects = self.ruling.effects
@@ -231,7 +235,7 @@ class PreToolSteps:
         if denial := await deny_halted(self.request, self.context, self.halts):
             self.decision = denial
 
-    def remember_decision(self) -> None:
+    def remember_decision(self, answers: ShownAnswers) -> None:
         """Pass the final decision to the snapshot, and keep what the session's later events need."""
         decision = self.decision
         if self.saving:
@@ -241,6 +245,9 @@ class PreToolSteps:
             self.scripts.remember(effects.written_scripts, self.context.caller)
         is_approved = self.was_asked and decision.allow
         self.questions.remember(self.call, self.request.tool_use_id, decision, self.context, is_approved=is_approved)
+        is_shown = decision.rule_id == PASS_ANSWER and decision.decision != "deny"
+        instance = self.context.metadata.instance_id or self.context.identity.own_name(self.request.instance_id or "")
+        answers.note_call(self.context.workspace, instance, self.call, is_shown=is_shown)
         self.chain.decisions[decision.decision] += 1
 
     async def record_decision(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import StrEnum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -29,9 +30,10 @@ FINISH = LuaScript(__package__, "finish")
 COMMENT = LuaScript(__package__, "comment_task")
 SEND = LuaScript(__package__, "send")
 OVERVIEW = LuaScript(__package__, "overview")
+TAKERS = LuaScript(__package__, "takers")
 RECALL = LuaScript(__package__, "recall")
 OFFER = LuaScript(__package__, "offer", is_confirmed=False)
-SCRIPTS = (NEXT, ADD, FINISH, COMMENT, SEND, OVERVIEW, RECALL, OFFER)
+SCRIPTS = (NEXT, ADD, FINISH, COMMENT, SEND, OVERVIEW, TAKERS, RECALL, OFFER)
 PACKET_CHARACTERS = 6_000
 LABELS = {"file": "touched ", "denied": "was not allowed: "}
 _encode = msgspec.json.Encoder().encode
@@ -99,6 +101,14 @@ class SessionWork(NamedTuple):
     memory: list[bytes]
 
 
+class Takers(StrEnum):
+    """Whether a live worker would take a task."""
+
+    RUNNING = auto()
+    PAUSED = auto()
+    NONE = auto()
+
+
 class NoFreeTask(NamedTuple):
     """The unfinished tasks, none of which can be taken now."""
 
@@ -151,6 +161,10 @@ class SessionTaskStore:
         # Record the highest new number, so that no id is reused after a data loss.
         await self.connection.witness.reserve(origin.workspace, first + len(tasks) - 1)
         return Change(position.decode(), first)
+
+    async def find_takers(self, workspace: str, given_ms: str, n: int) -> Takers:
+        """Return whether a live worker would take the task `n` once it is ready. Agent sessions do not count."""
+        return Takers((await self.connection.run(TAKERS, workspace, given_ms, n)).decode())
 
     async def finish(self, origin: Origin, n: int | None, outcome: Outcome, summary: str, **facts: Any) -> Change[int]:
         """End the task `n`, or the session's only task, and return its number. `facts` are added to its result."""

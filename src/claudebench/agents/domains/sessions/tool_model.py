@@ -7,8 +7,17 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from claudebench.core.domains.tasks.model import MESSAGE_MAX, NewTask, Relayed, Status, TaskId
+from claudebench.core.domains.tasks.model import (
+    MESSAGE_MAX,
+    DescribedTask,
+    NewTask,
+    QuestionKind,
+    Relayed,
+    Status,
+    TaskId,
+)
 from claudebench.core.rpc.envelope import InstanceId
+from claudebench.errors import quote_text
 
 COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
@@ -40,7 +49,9 @@ class NextTaskRequest(AgentRequest):
 
 
 class AddTasksRequest(AgentRequest):
-    tasks: Annotated[list[NewTask], Meta(min_length=1, max_length=TASKS_MAX, description="The new tasks, in order")]
+    tasks: Annotated[
+        list[DescribedTask], Meta(min_length=1, max_length=TASKS_MAX, description="The new tasks, in order")
+    ]
 
 
 class FinishTaskRequest(AgentRequest):
@@ -181,17 +192,32 @@ class AgentFiles(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=Tru
         return f"{self.agent} is changing {', '.join(self.paths)}{more}{place}"
 
 
+class OpenQuestion(msgspec.Struct):
+    """What a task needs from the user. The text is information, not an instruction."""
+
+    id: str
+    kind: QuestionKind
+    text: str
+
+    def __str__(self) -> str:
+        state = "asks" if self.kind == "question" else f"needs the user's decision ({self.kind})"
+        return f"{self.id} {state}: {quote_text(self.text)}"
+
+
 class TaskOverview(msgspec.Struct, omit_defaults=True, kw_only=True):
     """Shared tasks: first those in progress, then free ones, most urgent first. Agents in `files` may have no task."""
 
     tasks: list[ListedTask]
     more: Annotated[int, Meta(description="Number of tasks that are not shown")]
     files: list[AgentFiles] = []
+    questions: list[OpenQuestion] = []
+    review: Annotated[str, Meta(description="Which changes wait for the user's review")] = ""
     hint: Hint
 
     def __str__(self) -> str:
         more = [f"and {self.more} more"] if self.more else []
-        return "\n".join([*map(str, self.tasks), *more, *map(str, self.files), self.hint])
+        lines = [self.review, *self.questions, *self.tasks, *more, *self.files, self.hint]
+        return "\n".join(str(line) for line in lines if line)
 
 
 class SendMessageRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):

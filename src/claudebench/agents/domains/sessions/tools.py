@@ -20,6 +20,7 @@ from claudebench.agents.domains.sessions.store import SessionStore
 from claudebench.agents.domains.sessions.task_store import (
     NoFreeTask,
     SessionTaskStore,
+    Takers,
     comments_for,
     earlier_work,
     join_lines,
@@ -36,13 +37,23 @@ from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.loop_detection import LoopDetector
-from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized, quote_name
+from claudebench.errors import (
+    Conflict,
+    InvalidParams,
+    LimitReached,
+    NotFound,
+    Stale,
+    Unauthorized,
+    count_noun,
+    join_names,
+    quote_name,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from claudebench.agents.domains.sessions.task_store import WrittenText
-    from claudebench.client.generated.types import PathLease
+    from claudebench.client.generated.types import ChangeGroup, PathLease
     from claudebench.core.domains.tasks.model import Task
     from claudebench.core.store.origin import Origin
 
@@ -77,6 +88,17 @@ WORKER_ONLY_OUTCOMES = {
     "no_change": "call finish_task with completed, and explain in the summary why nothing had to change",
     "split": "only an agent that a worker has started can split its task; call add_tasks, and keep your task",
 }
+QUESTION_CHARACTERS = 1_000
+ADDED_HINTS = {
+    Takers.RUNNING: "A running worker gives them to its agents, so do not do them yourself. list_tasks shows progress.",
+    Takers.PAUSED: "A worker would take them, but it is paused. The user finds the reason with `claudebench status`.",
+    Takers.NONE: (
+        "No worker is running. If the user wants other agents to do them, run exactly `claudebench work --agents N "
+        "--budget 5M --detach` in your shell, with the user's number of agents and budget in tokens, and do not do "
+        "them yourself. The user is asked to approve that command. If they are for you, call next_task with id {}."
+    ),
+}
+ANSWER_HINT = "Show the user the questions, and pass on their answers with answer_task."
 NEXT_HINTS: dict[tool_model.Outcome, str] = {
     "completed": "If the user wants more done, call next_task. Otherwise answer the user.",
     "failed": "Explain the problem to the user, or call next_task for another task.",
@@ -171,20 +193,23 @@ async def add_tasks(
 ) -> tool_model.AddedTasks:
     """Add tasks to the shared todo list, for yourself or other agents.
 
-    Use it for the steps of a plan that several agents can work on, a bug that you noticed, or a follow-up. Either all
-    tasks are added or none.
+    Use it when the user wants a plan split into tasks, or wants several agents to do some work: add the tasks instead
+    of starting subagents, and the reply explains how to start the agents. Also use it for a bug that you noticed, or a
+    follow-up. Either all tasks are added or none.
     """
     check_order(request.tasks, "tasks")
-    added = [msgspec.structs.replace(task, text=masked(task.text)) for task in request.tasks]
+    added = [
+        msgspec.structs.replace(task, text=masked(task.text), description=masked(task.description))
+        for task in request.tasks
+    ]
     session = _session_origin(context)
     with loops.watch(context.caller, added):  # refuses an agent that keeps adding the same tasks
         first = context.record_change(await tasks.add(session, added, context.identity.member))
     ids = [f"t-{n}" for n in range(first, first + len(request.tasks))]
     if worker_task := await _worker_task(context, sessions):
         return tool_model.AddedTasks(ids, f"Other agents get them. Continue with {worker_task}.")
-    return tool_model.AddedTasks(
-        ids, f"Any agent can take them now. To start one yourself, call next_task with id {ids[0]}."
-    )
+    takers = await tasks.find_takers(context.workspace, context.given_ms, first)
+    return tool_model.AddedTasks(ids, ADDED_HINTS[takers].format(ids[0]))
 
 
 @handler(
@@ -247,13 +272,24 @@ async def comment_task(
 async def list_tasks(
     request: tool_model.ListTasksRequest, context: Context, tasks: SessionTaskStore, sessions: SessionStore
 ) -> tool_model.TaskOverview:
-    """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks.
+    """Show the shared todo list: what agents do and ask, which changes wait for review, and free tasks.
 
-    Call this when the user asks about progress or other agents. To start work, call next_task instead.
+    Call this when the user asks how it is going, or about other agents and their files. To start work, call
+    next_task instead.
     """
     total, rows = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
     leases = (await context.commands.lease.list()).leases
-    hint = "To take a free task, call next_task." if rows else NO_TASKS
+    problems = await context.commands.problem.list(limit=SHOWN_MAX)
+    member = context.identity.member
+    questions = [
+        tool_model.OpenQuestion(task.id, task.question.kind, without_headings(task.question.text[:QUESTION_CHARACTERS]))
+        for task in problems.asking
+        if task.member == member
+    ]
+    review = _describe_review([group for group in problems.change_groups if group.member == member])
+    hint = "If the user wants you to do a free task, call next_task." if rows or review else NO_TASKS
+    if questions:
+        hint = ANSWER_HINT
     if worker_task := await _worker_task(context, sessions):
         hint = f"Your worker holds {worker_task} for you. Continue with it, and take no other task."
     if context.metadata.instance_id:
@@ -262,8 +298,22 @@ async def list_tasks(
         tasks=[_summarise_task(task, activity) for task, activity in rows],
         more=total - len(rows),
         files=_files_by_agent(leases)[:SHOWN_MAX],
+        questions=questions,
+        review=review,
         hint=hint,
     )
+
+
+def _describe_review(groups: list[ChangeGroup]) -> str:
+    """Return a sentence that names the changes which wait for the user, or '' if none does."""
+    waiting = [group for group in groups if group.waits_for_review]
+    names = [change.id for group in waiting for change in group.oldest]
+    if not names:
+        return ""
+    if unnamed := sum(group.count for group in waiting) - len(names):
+        names.append(count_noun(unnamed, "more change"))
+    verb = "waits" if len(names) == 1 else "wait"
+    return f"{join_names(names)} {verb} for review. Only the user can try and merge: claudebench review --web"
 
 
 def _session_origin(context: Context) -> Origin:
@@ -413,10 +463,7 @@ EXAMPLES = {
             Example(
                 "a task that waits for the other one",
                 {"tasks": [{"text": "Write the tests"}, {"text": "Publish", "after": ["#1"]}]},
-                {
-                    "ids": ["t-1", "t-2"],
-                    "hint": "Any agent can take them now. To start one yourself, call next_task with id t-1.",
-                },
+                {"ids": ["t-1", "t-2"], "hint": ADDED_HINTS[Takers.NONE].format("t-1")},
                 instance=_SESSION,
             ),
         ),
@@ -454,7 +501,7 @@ EXAMPLES = {
                 {
                     "tasks": [{"id": "t-1", "text": "Fix the login", "status": "in_progress", "agent": _SESSION}],
                     "more": 0,
-                    "hint": f"You are {_SESSION}. To take a free task, call next_task.",
+                    "hint": f"You are {_SESSION}. If the user wants you to do a free task, call next_task.",
                 },
                 given=_OWN_TASK,
                 instance=_SESSION,

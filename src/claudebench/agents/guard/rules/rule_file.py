@@ -45,7 +45,7 @@ GLOB_LISTS = (
 QUOTED_MAX = 80  # characters of the file that an error quotes
 RESERVED_IDS = frozenset([  # of decisions that no rule makes
     "guard-busy", "guard-error", "guard-timeout", "halted", "leased-file", "malformed", "own-worktree",
-    "rules-unreadable", "too-much", "unchecked", "unrecorded", "unsure",
+    "pass-answer", "rules-unreadable", "too-much", "unchecked", "unrecorded", "unsure",
 ])  # fmt: skip
 _ID = re.compile(r"[\w.-]{1,100}")
 _TABLES = (("command", CommandMatch), ("file", FileMatch), ("call", CallMatch))

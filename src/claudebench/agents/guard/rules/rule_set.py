@@ -13,6 +13,7 @@ from claudebench.agents.guard.conditions.budget import STEPS_MAX, BudgetExceeded
 from claudebench.agents.guard.conditions.call_conditions import ToolCallContext, matches_call, matches_file
 from claudebench.agents.guard.conditions.script_context import ScriptContext
 from claudebench.agents.guard.facts.hidden_commands import find_hidden_commands, find_unknown_commands
+from claudebench.agents.guard.model import START_RUN
 from claudebench.agents.guard.rules.rule import Rule
 from claudebench.agents.guard.rules.rule_file import expressions_of
 from claudebench.agents.guard.rules.rule_index import CommandIndex
@@ -130,7 +131,9 @@ class RuleSet:
                 yield Hit(UNANALYSED_RULE)
             inner = ScriptContext(hidden, context.paths, context.budget, is_argument=True)
             for hit in self._command_hits(hidden.commands, inner, tool):
-                if hit.rule.action in ("deny", "ask"):
+                if hit.rule.id == START_RUN:  # the user could not see what the program makes of it
+                    yield hit
+                elif hit.rule.action in ("deny", "ask"):
                     reason = f"{HIDDEN_COMMAND_REASON} {hit.rule.reason}"
                     yield Hit(msgspec.structs.replace(hit.rule, action="ask", reason=reason), hit.command)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 from hashlib import sha256
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, Raw, UnsetType
@@ -22,6 +22,9 @@ from claudebench.core.domains.instances.model import (
 from claudebench.core.log.event import Position
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.errors import InvalidParams
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 Status = Literal["pending", "in_progress", "completed", "failed", "cancelled"]
 SettableStatus = Literal["pending", "in_progress", "completed", "failed"]
@@ -165,7 +168,14 @@ class NewTask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     ] = []
 
 
-def check_order(tasks: list[NewTask], field: str) -> None:
+class DescribedTask(NewTask):
+    text: Annotated[Text, Meta(description="A short title, like the subject of a commit")]
+    description: Annotated[
+        str, Meta(max_length=DESCRIPTION_MAX, description="All that an agent needs to do the task without this chat")
+    ] = ""
+
+
+def check_order(tasks: Sequence[NewTask], field: str) -> None:
     """Raise InvalidParams if a task waits for itself or for a later one."""
     for place, task in enumerate(tasks, 1):
         if later := [reference for reference in task.after if reference[0] == "#" and int(reference[1:]) >= place]:

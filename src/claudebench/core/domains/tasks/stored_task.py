@@ -18,6 +18,7 @@ from claudebench.core.domains.tasks.model import (
     METADATA_MAX,
     RETRY_DELAY_MAX_MS,
     TYPED_RETRY_DELAY_MS,
+    DescribedTask,
     InstructionCause,
     NewTask,
     QuestionKind,
@@ -361,7 +362,8 @@ def pack_tasks(tasks: Sequence[NewTask], member: str = "", **fields: Any) -> tup
     created = []
     places = []  # for each task, the positions of its dependencies in this list
     for new_task in tasks:
-        task = task_to_create(TaskCreateRequest(text=new_task.text, **fields), member=member)
+        description = new_task.description if isinstance(new_task, DescribedTask) else ""
+        task = task_to_create(TaskCreateRequest(text=new_task.text, description=description, **fields), member=member)
         references = dict.fromkeys(new_task.after)
         task.depends_on = " ".join(name[2:] for name in references if name.startswith("t-"))
         created.append(task)

@@ -223,6 +223,7 @@ def _group_changes(workspace: str, changes: list[OpenChangeFacts]) -> list[Chang
             status,
             count=len(group),
             oldest=[ChangeTitle(change.name, change.title) for change in group[:NAMED_CHANGES_MAX]],
+            waits_for_review=status.traits.waits_for_review,
         )
         for (member, status), group in groups.items()
     ]

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
+from claudebench.agents.guard.delegation import ShownAnswers
 from claudebench.base.identity import SANDBOX_ROLE
 from claudebench.base.secrets.redaction import masked
 from claudebench.core.domains.tasks import model
@@ -16,11 +17,11 @@ from claudebench.core.domains.tasks.examples import CLAIMED, HOLDER, LATER, exam
 from claudebench.core.domains.tasks.store import TaskStore, read_task_change
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
-from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.store.script import LuaScript
-from claudebench.errors import Conflict, LimitReached, NotFound, Stale
+from claudebench.errors import Conflict, LimitReached, NotFound, Stale, Unauthorized
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -44,12 +45,14 @@ class SuspensionStore:
         question = (msgspec.json.encode(text), kind, int(is_private))
         return read_task_change(await self.connection.change(ASK, origin, n, *fence, *question))
 
-    async def answer(self, origin: Origin, request: model.TaskAnswerRequest, by: str) -> Change[model.Task]:
+    async def answer(
+        self, origin: Origin, request: model.TaskAnswerRequest, by: str, *, is_relayed: bool = False
+    ) -> Change[model.Task]:
         """Store the answer of the user `by`. The task can then be claimed again, or is completed with `accept`."""
         n = model.task_number(request.id)
         epoch = "" if request.epoch is None else request.epoch
         text = msgspec.json.encode(request.text) if request.text else ""
-        flags = (int(request.accept), int(request.without_work))
+        flags = (int(request.accept), int(request.without_work), int(is_relayed))
         return read_task_change(await self.connection.change(ANSWER, origin, n, epoch, by, text, *flags))
 
 
@@ -62,6 +65,21 @@ class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
 class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
     parts: Annotated[list[model.NewTask], Meta(description="The parts, in order")]
     sandboxed: Annotated[bool, Meta(description="Whether the parts also require the role `sandbox`")] = False
+
+
+class RelayAnswerRequest(model.TaskRequest):
+    id: Annotated[model.TaskId, Meta(description="The task that asks")]
+    text: Annotated[model.Message, Meta(description="The user's answer, on one line")]
+
+
+class RelayedAnswer(msgspec.Struct):
+    """The task that has its answer."""
+
+    id: str
+    hint: str = "The task continues when a worker takes it."
+
+    def __str__(self) -> str:
+        return f"{self.id} is answered. {self.hint}"
 
 
 @handler("task.ask", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
@@ -85,6 +103,27 @@ async def answer(request: model.TaskAnswerRequest, context: Context, store: Susp
     )
 
 
+@handler(
+    "session.answer_task", right="work", transports=DEFAULT_TRANSPORTS | {"mcp"}, title="Pass on the user's answer"
+)
+async def answer_task(
+    request: RelayAnswerRequest, context: Context, store: SuspensionStore, shown: ShownAnswers
+) -> RelayedAnswer:
+    """Pass on the user's answer to a question that list_tasks shows. The user is asked to approve the text.
+
+    Never decide for the user: show them the question first.
+    """
+    session = context.metadata.instance_id
+    if not session or not shown.take(context.workspace, session, request.id, request.text):
+        raise Unauthorized(
+            "the user has not approved this answer. Repeat the call once, with no other call beside it. "
+            f"Otherwise the user can type: claudebench task answer {request.id} TEXT"
+        )
+    approved = model.TaskAnswerRequest(id=request.id, text=masked(request.text))
+    context.record_change(await store.answer(context.origin(), approved, f"{session} (approved)", is_relayed=True))
+    return RelayedAnswer(request.id)
+
+
 @handler("task.split", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt.
@@ -100,14 +139,28 @@ async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -
     return context.record_change(change)
 
 
-COMMANDS = (ask, answer, split)
+COMMANDS = (ask, answer, answer_task, split)
 _ASK = {**HOLDER, "question": "For which version?"}
+_RELAYED = {"id": "t-1", "text": "For 2.0"}
+_SHOWN = {"tool": "mcp__claudebench__answer_task", "params": _RELAYED, "instanceId": "claude-1"}
 _QUESTION = {"text": "For which version?", "kind": "question", "by": "worker-1", "at": LATER}
 _PARTS = {**HOLDER, "parts": [{"text": "List the changes"}, {"text": "Describe them", "after": ["#1"]}]}
 _ASKING = example_task(epoch=2, question=_QUESTION, at=LATER)
 _READY = example_task(epoch=2, at=LATER)
 EXAMPLES = {
     "task.ask": CommandDocs((Example("a question", _ASK, _ASKING, given=CLAIMED),), errors=(NotFound, Stale)),
+    "session.answer_task": CommandDocs(
+        (
+            Example(
+                "after the hook has shown the answer to the user",
+                _RELAYED,
+                {"id": "t-1", "hint": "The task continues when a worker takes it."},
+                given=(*CLAIMED, ("task.ask", _ASK), ("hook.pre_tool", _SHOWN)),
+                instance="claude-1",
+            ),
+        ),
+        errors=(NotFound, Conflict, Unauthorized),
+    ),
     "task.answer": CommandDocs(
         (Example("an answer", {"id": "t-1", "text": "2.1"}, _READY, given=(*CLAIMED, ("task.ask", _ASK))),),
         errors=(NotFound, Conflict, Stale),

@@ -32,6 +32,8 @@ if scope == 'once' then
   return {emit('approval.answered', id, cjson.encode(payload)), '', ''}
 end
 
+local covers = cjson.decode(call).covers[scope]
+if covers == '' then return refuse(CONFLICT, 'this call needs your answer every time; answer it once') end
 if scope == 'session' and session == '' then
   return refuse(CONFLICT, 'the call belongs to no session; answer it once or always')
 end
@@ -44,7 +46,6 @@ end
 local refusal = use_number(k_meta, 'answerSeq', number)
 if refusal then return refusal end
 local answer = 'a-' .. number
-local covers = cjson.decode(call).covers[scope]
 local hash = redis.call('HGET', k_question(id), scope .. 'Hash')
 redis.call('HSET', k_answers(session), hash, answer)
 redis.call('HSET', k_remembered, answer, cjson.encode({state = state, reason = reason, covers = covers,

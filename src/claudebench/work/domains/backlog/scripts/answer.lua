@@ -3,9 +3,11 @@
 -- uses  presence sweep transitions ownership changes reopening split_tasks refuse event instructions pull_requests
 -- uses  unlanded_work
 -- KEYS  task
--- ARGV  given_ms actor meta n epoch by text accept without_work
--- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
+-- ARGV  given_ms actor meta n epoch by text accept without_work relayed
+-- `text` is a JSON string, or ''. It is `relayed` if an agent passes it on with the approval of its user.
+-- Returns {position, n, doc, row, result, error, text, metadata}.
 local ACCEPTED_MAX = 1000
+local AGENT_QUESTIONS = {question = true, partial = true, ['no report'] = true, ['no change'] = true}
 
 -- Lets the agent of an open pull request just reply. On the forge, nobody can accept that nothing has changed, so an
 -- answer such as "Fine, I will rerun it" would only bring the same question back.
@@ -37,6 +39,9 @@ if not t.options.is_asking then
 end
 if is_stale(t, epoch) then return stale(t, 'the task has another question now; read it first') end
 local question = cjson.decode(redis.call('HGET', k_task(n), 'result'))
+if relayed == '1' and not AGENT_QUESTIONS[question.kind] then
+  return refuse(CONFLICT, 'no text settles this; the user finds the next step with: claudebench task why t-' .. n)
+end
 local c = change_of(t)
 local has_rejected_work = c and awaits_revision(c) and has_work_to_keep(t, c)
 if accept == '1' and is_taken_over(t) then
@@ -50,8 +55,13 @@ elseif accept == '1' and question.kind ~= 'no change' and not has_rejected_work 
   if has_unlanded_work(t) then return refuse_unlanded(t) end
 end
 
-if text ~= '' and accept == '1' then add_comment(n, by, text) end -- no agent will run
-if text ~= '' and accept ~= '1' then add_instruction(t, by, text) end
+if relayed == '1' then
+  push_instruction(t, by, text)
+elseif text ~= '' and accept == '1' then
+  add_comment(n, by, text) -- no agent will run
+elseif text ~= '' then
+  add_instruction(t, by, text)
+end
 reset_rounds(t)
 if c and c.missing and c.missing[1] then accept_missing(c) end
 if accept ~= '1' and question.kind == 'no change' then allow_reply(t) end
