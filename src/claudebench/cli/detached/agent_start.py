@@ -39,7 +39,8 @@ def admit_agent(context: click.Context) -> bool:
     user_environment = read_user_environment()
     if _is_private_installation(context.params["url"], user_environment):
         return False
-    _require_agent_options(context)
+    if not context.params["stop"]:  # it starts nothing, and the guard has asked the user
+        _require_agent_options(context)
     if not user_environment:
         raise SettingsError(f"the environment in which this agent was started cannot be read; {USER_MUST_START}")
     _replace_environment(user_environment)

@@ -359,6 +359,11 @@ async def test_an_agent_starts_only_what_the_user_has_confirmed(own_shop: Backgr
     assert await own_shop.read_runs() == []
 
 
+async def test_an_agent_can_ask_to_stop_a_run(own_shop: BackgroundShop) -> None:
+    """The form that the guard shows to the user needs no budget."""
+    assert "no background run" in str(await own_shop.run_in_session("work", "--stop"))
+
+
 async def test_an_agent_can_run_a_demo_or_a_test(shop: BackgroundShop) -> None:
     """With settings and a server of its own, a run is not the user's."""
     backlog = shop.backlog
