@@ -51,7 +51,7 @@ def test_invisible_characters_are_shown() -> None:
         "| a |\n|---|\n| b | hidden |",
         "> " * 50 + "hidden",
         "*a* " * (CHARACTERS_MAX // 4 + 1),
-        "|a" * 200 + "|\n" + "|-" * 200 + "|\n" + "b\n" * 200,
+        "|a" * 60 + "|\n" + "|-" * 60 + "|\n" + "b\n" * 60,
     ],
     ids=["title", "cell", "depth", "size", "cells"],
 )
