@@ -1,8 +1,7 @@
-"""A repository's merge queue settings: the target branch, and the setup and check commands.
+"""A repository's merge queue settings: the target branch, and the setup, check and run commands.
 
 The user's choices are in `projects.toml`, beside the user's settings, where the guard protects them from agents.
-A command with several lines is a script. It has a file of its own there, which the key `check_script` or `setup_script`
-names.
+A command with several lines is a script. It has a file of its own there, which a key such as `check_script` names.
 """
 
 from __future__ import annotations
@@ -35,10 +34,11 @@ UNCONFIRMED = (
 
 
 class CommandRole(StrEnum):
-    """The two commands of a project. The value is the command's key in `projects.toml`."""
+    """The commands of a project. The value is the command's key in `projects.toml`."""
 
     SETUP = "setup"
     CHECK = "check"
+    RUN = "run"
 
     @property
     def script_key(self) -> str:
@@ -97,7 +97,8 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
         target: the branch for which the work is meant, such as `main`.
         setup: the shell command or script that prepares a new worktree, or ''.
         check: the shell command or script that a change must pass, or ''.
-        directory: the monorepo folder in which both commands run, such as `backend`; '' for the top directory.
+        run: the shell command or script that starts the application for a preview, or ''.
+        directory: the monorepo folder in which the commands run, such as `backend`; '' for the top directory.
         remote: the Git remote on which workers of several machines share the landing branch, or ''.
         timeout_s: the time limit for the setup command, and separately for the check.
         parallel_checks: how many checks may run at once; 0 if a trial decides that.
@@ -110,6 +111,7 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
     target: str
     setup: str = ""
     check: str = ""
+    run: str = ""
     directory: str = ""
     remote: str = ""
     timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 1800
@@ -215,6 +217,13 @@ def remember(main_checkout: Path, project: Project) -> None:
                 table[key] = value
         for role in CommandRole:
             _move_to_script(table, main_checkout, role)
+
+
+def remember_run(main_checkout: Path, command: str) -> None:
+    """Save the run command of a saved project. Raises `SettingsError`."""
+    with _editing_table(main_checkout) as table:
+        table[CommandRole.RUN.value] = command
+        _move_to_script(table, main_checkout, CommandRole.RUN)
 
 
 def _move_to_script(table: MutableMapping[str, Any], main_checkout: Path, role: CommandRole) -> None:

@@ -57,6 +57,40 @@ def show(client: TerminalClient, id_: str | None, diff: bool, interactive: bool,
             commands.show(id_, with_diffs=diff)
 
 
+class CommandAfterDashes(click.Command):
+    """A command whose parameter `command` has all the words after `--`. Click would add them to the other arguments."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        end = args.index("--") if "--" in args else len(args)
+        rest = super().parse_args(ctx, args[:end])
+        ctx.params["command"] = args[end + 1 :]
+        return rest
+
+
+@review.command("try", cls=CommandAfterDashes, epilog=example("claudebench review try t-2"))
+@click.argument(
+    "ids",
+    metavar="[ID]... [-- COMMAND...]",
+    nargs=-1,
+    type=_parse_id,
+    help="Try only these changes. COMMAND runs instead of the project's run command.",
+)
+@with_client
+@json_option
+def try_(client: TerminalClient, ids: tuple[str, ...], command: list[str], json: bool) -> int:
+    """Run your application as a merge would leave it.
+
+    It prepares a worktree, runs the setup, and starts the project's run command, or else a shell. The worktree is
+    deleted afterwards. Edits that you have made there are saved on a branch.
+    """
+    from claudebench.cli.review.preview import TerminalPreview
+    from claudebench.cli.review.steps import open_review
+
+    require_user()
+    with open_review(client, json=json) as commands:
+        return TerminalPreview(commands, command, json=json).run(ids)
+
+
 @review.command(epilog=example("claudebench review merge t-2 t-3"))
 @click.argument("ids", metavar="[ID]...", nargs=-1, type=_parse_id, help="Merge only these tasks, changes or commits.")
 @click.option("--yes", is_flag=True, help="Do not ask.")

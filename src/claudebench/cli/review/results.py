@@ -137,6 +137,8 @@ def describe_merge(merge: ReviewMerge) -> Iterator[str]:
     for change in merge.left_out:
         yield f"{change.id} is left out: it {change.reason}"
     yield from _describe_evictions(merge.evictions)
+    if merge.setup_advice:
+        yield merge.setup_advice
     if merge.merged and merge.remote:
         yield f"{merge.target} is not pushed to {merge.remote} yet"
     if merge.problem:

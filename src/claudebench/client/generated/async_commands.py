@@ -12,30 +12,31 @@ from claudebench.client.command_group import AsyncCaller, AsyncCommandGroup, giv
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
     AuditVerifyResult, Batch, BatchList, BegunRun, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult,
-    ChangeEndRunResult, ChangeFinishResult, ChangeMergeResult, ChangePage, ChangeRecordResult, ChangeRevision,
-    ChangedMember, CircuitInfo, CircuitPage, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision,
-    ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls,
-    DescribedTask, Document, EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult,
-    FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health,
-    HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, InstructionProgress,
-    IssuePage, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics,
-    NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, PullRequestAssignment,
-    PullRequestDelivery, PullRequestPage, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse,
-    RegisterResult, RelayedAnswer, ReleasedLeases, ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult,
-    ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult,
-    ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext, SessionDetails, SessionList, SessionTimeline,
-    SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult,
-    TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts,
-    TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage,
-    TaskReportResult, TaskRetryPolicy, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice,
-    UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList,
-    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
-    WebhookTestResult, WorkspaceNames, WorkspaceState,
+    ChangeEndRunResult, ChangeFinishResult, ChangeMergeResult, ChangePage, ChangeRecordResult,
+    ChangeReportPreviewsResult, ChangeRequestPreviewResult, ChangeRevision, ChangedMember, CircuitInfo, CircuitPage,
+    CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult,
+    ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls, DescribedTask, Document,
+    EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles,
+    FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult, HookDecision,
+    HookProcessed, ImportedList, InstanceHealth, Instances, InstructionProgress, IssuePage, LeaderResult, LeaseAnswer,
+    LeaseList, LimitPage, LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares,
+    PauseResult, PermissionAnswer, Problems, PullRequestAssignment, PullRequestDelivery, PullRequestPage, QuestionList,
+    RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, RelayedAnswer, ReleasedLeases,
+    ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer,
+    RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult,
+    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
+    StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog,
+    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
+    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskRetryPolicy, TaskToken, Todo, TodoChange,
+    TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted,
+    UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage,
+    WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 from claudebench.client.records.change import (
     ChangeOutcome, ChangeRecord, CodeChange, ExecutorLease, LineComment, ScreeningFinding, SeriesRecord,
 )
 from claudebench.client.records.issue import IssueUpdate, UnapprovedText, WriterComment
+from claudebench.client.records.preview import PreviewReport, PreviewStatus
 from claudebench.client.records.pull_request import (
     OpeningStep, PullRequestFeedback, PullRequestRecord, PullRequestState,
 )
@@ -232,7 +233,9 @@ class AsyncBudgetCommands(AsyncCommandGroup):
 
 
 class AsyncChangeCommands(AsyncCommandGroup):
-    """The commands `change.*`. Right `person`: allow, approve, drop, reject, request_merge, reword, submit, take_over.
+    """The commands `change.*`.
+
+    Right `person`: allow, approve, drop, reject, request_merge, request_preview, reword, submit, take_over.
     """
 
     async def allow(self, id: str, fingerprints: Sequence[str], **options: Unpack[CallOptions]) -> ChangeRecord:
@@ -316,6 +319,10 @@ class AsyncChangeCommands(AsyncCommandGroup):
         """Return a change with its details."""
         return await self._run("change.get", ChangeRecord, options, id=id, diff=diff, revision=revision)
 
+    async def get_preview(self, id: str, **options: Unpack[CallOptions]) -> PreviewStatus:
+        """Return the caller's latest preview of a change."""
+        return await self._run("change.get_preview", PreviewStatus, options, id=id)
+
     async def heartbeat(
         self, series: str, executor: str, clone: str, target: str, lease_ms: int, **options: Unpack[CallOptions],
     ) -> ExecutorLease:
@@ -354,11 +361,32 @@ class AsyncChangeCommands(AsyncCommandGroup):
             digest=digest, reason=reason, comments=comments,
         )
 
+    async def report_previews(
+        self, series: str, executor: str, reports: Sequence[PreviewReport], *, takes_more: bool | None = None,
+        **options: Unpack[CallOptions],
+    ) -> ChangeReportPreviewsResult:
+        """Report an executor's previews, and take its user's requests. A preview needs a report every 8 seconds."""
+        return await self._run(
+            "change.report_previews", ChangeReportPreviewsResult, options, series=series, executor=executor,
+            reports=reports, takesMore=takes_more,
+        )
+
     async def request_merge(
         self, changes: Sequence[ReviewedChange], **options: Unpack[CallOptions],
     ) -> ChangeMergeResult:
         """Request the merge of approved changes. The user's executor carries it out, now or when it starts."""
         return await self._run("change.request_merge", ChangeMergeResult, options, changes=changes)
+
+    async def request_preview(
+        self, id: str, digest: str, *, wanted: bool | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeRequestPreviewResult:
+        """Request a preview of a landed change, or its end.
+
+        The user's executor runs it, if one starts within 10 minutes.
+        """
+        return await self._run(
+            "change.request_preview", ChangeRequestPreviewResult, options, id=id, digest=digest, wanted=wanted,
+        )
 
     async def reword(self, id: str, digest: str, message: str, **options: Unpack[CallOptions]) -> ChangeRecord:
         """Request another commit message for a landed change. The user's executor writes it, now or when it starts."""

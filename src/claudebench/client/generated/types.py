@@ -13,6 +13,7 @@ import msgspec
 from claudebench.client.command_group import KnownValues
 from claudebench.client.records.change import ChangeRecord, SeriesRecord
 from claudebench.client.records.issue import IssueRecord
+from claudebench.client.records.preview import PreviewWish
 from claudebench.client.records.pull_request import PullRequestRecord
 
 
@@ -372,6 +373,17 @@ class ChangeRecordResult(ApiType, kw_only=True):
     """The ids of the changes that were left as they are, because they belong to another user and series."""
 
     ignored: list[str]
+
+
+class ChangeReportPreviewsResult(ApiType, kw_only=True):
+    """The previews that the executor should run. It ends all others."""
+
+    wishes: list[PreviewWish]
+
+
+class ChangeRequestPreviewResult(ApiType, kw_only=True):
+    """The reply has no fields. `change.get_preview` returns the progress."""
+
 
 
 class ChangeRevision(ApiType, kw_only=True):

@@ -232,6 +232,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         agent: the name of the program that made it, such as `claude:haiku`.
         is_from_user: whether the user has submitted it after a takeover.
         patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
+        setup_advice: what the user should run after its merge, if it changes dependencies.
     """
 
     files: list[FileChange] = []
@@ -249,6 +250,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     agent: str = ""
     is_from_user: bool = False
     patch_digest: str = ""
+    setup_advice: str = ""
 
     def __post_init__(self) -> None:
         if takeover := old_sentences.USER_AS_AUTHOR.fullmatch(self.agent):

@@ -259,12 +259,13 @@ KEYS: dict[str, Key] = {
             "hash",
             "Merge queue counters. `seq`, `term`: the last change number and rebuild term. `checks`, `checkMs`, "
             "`waits`, `waitMs`: counts and total durations. `batch`: a hash of the last shared check. "
-            "`pulls`: the number of pull request records ever created.",
+            "`pulls`, `previews`: the numbers of pull request records and previews ever created.",
         ),
         Key("pullrequests", "pull_requests", "hash", "The pull requests: series -> record (MessagePack)."),
         Key("activepulls", "active_pull_requests", "zset", "Unopened and open pull requests, in order. At most 900."),
         Key("endedpulls", "ended_pull_requests", "list", "The last 10,000 merged or closed pull requests."),
         Key("series", "series", "hash", "The merge queue's series: name -> record (MessagePack). At most 1,000."),
+        Key("previews", "previews", "hash", "Requested previews: user and change -> MessagePack. At most 32."),
         Key("runnotices", "run_notices", "hash", "The notice about each user's last run: user -> MessagePack."),
         Key("seriesage", "series_age", "zset", "When each series was last written."),
         Key("freeing", "freeing", "set", "Tasks whose dependents have not all been updated yet."),

@@ -15,6 +15,7 @@ from markupsafe import Markup, escape
 
 from claudebench.base.identity import member_of
 from claudebench.base.machine.workspace import shorten_workspaces
+from claudebench.client.records.preview import PreviewState
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.timestamps import format_duration, format_latency, iso
 from claudebench.errors import ClaudeBenchError, count_noun
@@ -126,6 +127,7 @@ def _environment() -> Environment:
     environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
     environment.globals |= {"member_of": member_of, "count_noun": count_noun}
     environment.globals |= {"ChangeStatus": ChangeStatus, "NextCommand": NextCommand, "DETACHED_WORK": DETACHED_WORK}
+    environment.globals |= {"PreviewState": PreviewState}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
     environment.filters |= {"code_spans": format_code_spans, "markdown": render_markdown}

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import shlex
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.base.machine.project import load
+from claudebench.base.machine.project import CommandRole, find_script, load
 from claudebench.client.records.change import ChangeAuthor, ChangeState
 from claudebench.work.commit_message import join_messages, read_summary
 from claudebench.work.git.command import Git
@@ -23,6 +24,8 @@ from claudebench.work.merge_queue.replay import Replayer
 from claudebench.work.merge_queue.screening.screener import ChangeScreener
 from claudebench.work.model import DIFF_BYTES_MAX, NAMES_SHOWN, ReviewRemarks, RoundState
 from claudebench.work.progress import Emit, ignore_progress
+from claudebench.work.worktrees.directory import select_manifests
+from claudebench.work.worktrees.tracked_files import name_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -74,6 +77,19 @@ class Repository:
                 f"The target was changed to {saved.target} after this `work` or `review` had started. Start it again."
             )
 
+    def advise_setup(self, changed_paths: list[str]) -> str:
+        """Return what the user should run after a merge that changes these files, or '' if no dependency changes."""
+        manifests = select_manifests(changed_paths, self.project)
+        if not manifests:
+            return ""
+        fact = f"The merge has changed {name_files(manifests)}."
+        if not self.project.setup:
+            return f"{fact} You may have to install the dependencies again."
+        script = find_script(self.checkout.main, CommandRole.SETUP)
+        command = f"sh -e {shlex.quote(str(script))}" if script else self.project.setup
+        place = f"in {self.project.directory}/" if self.project.directory else "there"
+        return f"{fact} To update your checkout, run the setup {place}: `{command}`"
+
     def with_target(self, remote: str, target: str) -> Repository:
         """Return the same clone for work that is meant for a remote's branch."""
         project = msgspec.structs.replace(self.project, remote=remote, target=target)
@@ -111,6 +127,7 @@ class Repository:
                 check, ci=coverage if coverage.describe() else None, rewritten=sorted(rewritten)[:NAMES_SHOWN]
             )
         outcome.details.check = check
+        outcome.details.setup_advice = self.advise_setup([file.path for file in outcome.details.files])
         outcome.details.set_author(author)
         remarks.add_to(outcome.details)
         return outcome

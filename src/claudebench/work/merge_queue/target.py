@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from claudebench.client.records.change import CheckResult
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.landing import LandingSeries
-    from claudebench.work.merge_queue.plan import CheckedSeries
+    from claudebench.work.merge_queue.plan import CheckedSeries, RebuildPlan
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
 
@@ -61,13 +61,19 @@ class MergeStart(NamedTuple):
 
 
 class MergeResult(NamedTuple):
-    """What a merge has done. `problem` is why the rest of the series could not be rebuilt afterwards, or ''."""
+    """What a merge has done.
+
+    Args:
+        problem: why the rest of the series could not be rebuilt afterwards, or ''.
+        setup_advice: what the user should run in their checkout now, or ''.
+    """
 
     changes: list[SeriesChange]
     check: CheckResult
     left_out: list[ChangeRemoval]
     evictions: list[ChangeRemoval]
     problem: str = ""
+    setup_advice: str = ""
 
 
 async def digest_changes(git: Git, changes: Collection[SeriesChange]) -> dict[str, str]:
@@ -107,14 +113,28 @@ class TargetMerger:
         """Return whether another clone has merged a change, and has not pushed it. Only naming it merges it again."""
         return change.record.is_unpushed and change.record.merge_clone != self._series.refs.local_series
 
+    async def plan(self, view: SeriesView, change_ids: Collection[str] = ()) -> RebuildPlan:
+        """Replay only some changes on the target, as `propose` selects them."""
+        return await self._series.planner.plan(view, _exclude_others(view, change_ids or self._list_mergeable(view)))
+
+    def _list_mergeable(self, view: SeriesView) -> list[str]:
+        return [change.id for change in view.changes.values() if not self.is_merged_elsewhere(change)]
+
+    async def list_bases(self, view: SeriesView, change_ids: Collection[str]) -> list[str]:
+        """Return the ids of the other changes on which some changes build."""
+        overlaps = await self._series.read_overlaps(view, view.commits)
+        records = [structs.replace(other.record, overlaps=overlaps[other.id]) for other in view.changes.values()]
+        ids = {record.name: record.id for record in records}
+        return [ids[name] for name in BuildGraph(records).list_bases(view.changes[key].name for key in change_ids)]
+
     async def propose(self, view: SeriesView, change_ids: Collection[str] = ()) -> MergeProposal:
         """Plan a merge of some changes of a `view_from_local_target`, or without ids of all that are not rejected.
 
         Raises:
             Conflict: a named change is rejected, or cannot do without another change.
         """
-        wanted = change_ids or [change.id for change in view.changes.values() if not self.is_merged_elsewhere(change)]
-        plan = await self._series.planner.plan(view, _exclude_others(view, wanted))
+        wanted = change_ids or self._list_mergeable(view)
+        plan = await self.plan(view, wanted)
         left_out = [removal for removal in plan.removals if removal.change.id in wanted]
         if change_ids and left_out:
             raise Conflict(await self._explain_refusal(view, left_out[0], wanted))
@@ -160,10 +180,18 @@ class TargetMerger:
             names = list_names([changes[change_id].name for change_id in refused])
             cause = f"the approval of {names} has ended" if approvals else f"someone has rejected or dropped {names}"
             raise Conflict(f"Nothing was merged, because {cause} during the check.")
-        await self._series.refs.move_local_target(start.old_target, top_of(view.tips.target, checked.commits))
+        new_target = top_of(view.tips.target, checked.commits)
+        changed_paths = await self._repository.git.changed_paths(start.old_target or view.tips.target, new_target)
+        await self._series.refs.move_local_target(start.old_target, new_target)
 
         failing = [removal for removal in checked.removals if removal.change.id in proposal.digests]
-        result = MergeResult(list(changes.values()), checked.check, [*proposal.left_out, *failing], evictions=[])
+        result = MergeResult(
+            list(changes.values()),
+            checked.check,
+            left_out=[*proposal.left_out, *failing],
+            evictions=[],
+            setup_advice=self._repository.advise_setup(changed_paths),
+        )
         try:
             await self._series.keep_merged(checked.commits)
             if self._repository.project.remote:
@@ -206,13 +234,11 @@ class TargetMerger:
         message = f"Nothing was merged, because {change.name} {removal.reason}."
         if not change.record.accepts(change.revision):
             return message
-        overlaps = await self._series.read_overlaps(view, view.commits)
-        records = [structs.replace(other.record, overlaps=overlaps[other.id]) for other in view.changes.values()]
-        needed = BuildGraph(records).list_bases(view.changes[change_id].name for change_id in wanted)
+        needed = [view.changes[change_id] for change_id in await self.list_bases(view, wanted)]
         if not needed:
             return message
-        advice = f"Merge it together with {join_names(needed)}"
-        if rejected := [record.name for record in records if record.name in needed and record.awaits_revision]:
+        advice = f"Merge it together with {join_names([base.name for base in needed])}"
+        if rejected := [base.name for base in needed if base.record.awaits_revision]:
             advice += f", but first wait for the revision of {list_names(rejected)}, which you rejected"
         return f"{message} {advice}."
 

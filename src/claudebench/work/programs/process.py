@@ -11,13 +11,23 @@ from signal import SIGKILL
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING
 
-from claudebench.work.programs.sandbox.bubblewrap import Confinement, SandboxNotStarted, confine
+from claudebench.work.programs.sandbox.bubblewrap import PYTHON, Confinement, SandboxNotStarted, confine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
 SUPERVISOR = Path(__file__).with_name("supervisor.py")
 SANDBOX_ERROR_BYTES_MAX = 400
+TAKE_TERMINAL = """\
+import os, signal, sys
+os.login_tty(os.dup(0))
+signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+try:
+    os.execvp(sys.argv[1], sys.argv[1:])
+except OSError as error:
+    sys.exit(f"{sys.argv[1]}: {error.strerror}")
+"""
+"""A program that makes its input the terminal of a new session, and then becomes the program in its arguments."""
 CHUNK_BYTES = 65_536
 PIPE_CHUNKS_MAX = 16  # Linux limits a pipe to 1 MiB
 
@@ -25,7 +35,7 @@ PIPE_CHUNKS_MAX = 16  # Linux limits a pipe to 1 MiB
 async def run_program(
     command: Sequence[str],
     *,
-    stdin: bytes,
+    stdin: bytes | int | None,
     on_output: Callable[[bytes], None],
     cwd: Path | None = None,
     env: Mapping[str, str] | None = None,
@@ -39,7 +49,8 @@ async def run_program(
 
     Args:
         command: the program and its arguments.
-        stdin: what the program can read.
+        stdin: what the program can read. With None, its input stays open, because many development servers end with
+            it. A number is a pseudo-terminal, which becomes its controlling terminal and also gets its output.
         on_output: receives stdout and stderr in the order in which they were written.
         cwd: the working directory.
         env: the environment.
@@ -50,6 +61,8 @@ async def run_program(
         OSError: the program cannot be started, for example because its arguments are too long.
         SandboxNotStarted: bubblewrap has failed.
     """
+    if isinstance(stdin, int):
+        command = (PYTHON, "-I", "-S", "-c", TAKE_TERMINAL, *command)
     if not confinement:
         return await _run(command, stdin=stdin, on_output=on_output, cwd=cwd, env=env, kept_open=kept_open)
     output_end = bytearray()
@@ -75,7 +88,7 @@ async def run_program(
 async def _run(
     command: Sequence[str],
     *,
-    stdin: bytes,
+    stdin: bytes | int | None,
     on_output: Callable[[bytes], None],
     cwd: Path | None,
     env: Mapping[str, str] | None,
@@ -84,12 +97,9 @@ async def _run(
     with ExitStack() as files:
         worker_pipe, _ = _open_pipe(files)  # closed when this process ends, for whatever reason
         output, output_writer = _open_pipe(files)
-        input_file = files.enter_context(TemporaryFile())  # a pipe would block if the program does not read it
-        input_file.write(stdin)
-        input_file.seek(0)
         process = await asyncio.create_subprocess_exec(
             *_supervise(command, worker_pipe),
-            stdin=input_file,
+            stdin=_open_input(stdin, files),
             stdout=output_writer,
             stderr=output_writer,
             pass_fds=(worker_pipe, *kept_open),
@@ -147,6 +157,17 @@ async def _end(process: asyncio.subprocess.Process) -> None:
         with suppress(asyncio.CancelledError):
             await process.wait()
             return
+
+
+def _open_input(stdin: bytes | int | None, files: ExitStack) -> int:
+    if isinstance(stdin, int):
+        return stdin
+    if stdin is None:
+        return _open_pipe(files)[0]
+    file = files.enter_context(TemporaryFile())  # noqa: SIM115 - a pipe would block if the program does not read it
+    file.write(stdin)
+    file.seek(0)
+    return file.fileno()
 
 
 def _open_pipe(files: ExitStack) -> tuple[int, int]:

@@ -32,6 +32,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import WORK_COMMAND, ReviewRemarks, is_taken_over
 from claudebench.work.review.executor import reword_or_explain
 from claudebench.work.review.items import read_item
+from claudebench.work.review.preview.source import PreviewSource, build_merge, find_pull_request
 from claudebench.work.review.repository import digest_from_git, find_change, list_open_records, list_tasks
 from claudebench.work.review.status import UNFINISHED
 
@@ -133,6 +134,7 @@ class ReviewMerge(msgspec.Struct, rename="camel", kw_only=True):
     left_out: list[AffectedChange]
     evictions: list[AffectedChange]
     problem: str
+    setup_advice: str
 
 
 class ReviewRewording(msgspec.Struct, rename="camel"):
@@ -357,26 +359,44 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
         Unauthorized: the client has only an agent's credentials.
     """
     user = client.change.request_merge(changes=[]).user
+    change_ids = _select_changes(client, series, names, user, refusal="Nothing was merged")
+    unapproved = []
+    if change_ids and not names:
+        unapproved = [change.name for change in _list_mergeable(series) if change.id not in change_ids]
+    view = await series.merger.view_from_local_target(series.view)
+    proposal = await series.merger.propose(view, change_ids)
+    unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
+    unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
+    warnings = {change.name: await _list_warnings(series, change) for change in proposal.changes}
+    return MergePreview(proposal, unshown, warnings, unapproved)
+
+
+async def choose_for_preview(client: Client, series: ReviewedSeries, names: Sequence[str]) -> PreviewSource:
+    """Return what a merge with the same names would give, or the pull request of the only named change."""
+    user = client.change.request_merge(changes=[]).user
+    record = find_change(client, series, names[0]).record if len(names) == 1 else None
+    if record and record.is_in_series and is_pull_series(record.series):
+        return await find_pull_request(series.repository, record)
+    return await build_merge(series, _select_changes(client, series, names, user, refusal="Nothing was started"))
+
+
+def _select_changes(client: Client, series: ReviewedSeries, names: Sequence[str], user: str, refusal: str) -> list[str]:
+    """Return the ids of the named changes, or without names of the ones that the user has approved."""
+    if not names:
+        return [change.id for change in _list_mergeable(series) if change.record.approved_by == user]
     change_ids = []
     for name in names:
         change = find_change(client, series, name)
         if change.id in change_ids:
             raise InvalidParams(f"{change.name} is named twice; name each change once")
         if change.id not in series.unmerged:
-            raise Conflict(f"Nothing was merged, because {change.name} {_explain_absence(series, change)}.")
+            raise Conflict(f"{refusal}, because {change.name} {_explain_absence(series, change)}.")
         change_ids.append(change.id)
-    view = await series.merger.view_from_local_target(series.view)
-    unmerged = [change for change in series.unmerged.values() if not series.merger.is_merged_elsewhere(change)]
-    approved = [change.id for change in unmerged if change.record.approved_by == user]
-    unapproved = []
-    if approved and not names:
-        change_ids = approved
-        unapproved = [change.name for change in unmerged if change.id not in approved]
-    proposal = await series.merger.propose(view, change_ids)
-    unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
-    unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
-    warnings = {change.name: await _list_warnings(series, change) for change in proposal.changes}
-    return MergePreview(proposal, unshown, warnings, unapproved)
+    return change_ids
+
+
+def _list_mergeable(series: ReviewedSeries) -> list[SeriesChange]:
+    return [change for change in series.unmerged.values() if not series.merger.is_merged_elsewhere(change)]
 
 
 async def _list_warnings(series: ReviewedSeries, change: SeriesChange) -> list[str]:
@@ -403,6 +423,7 @@ async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> Revie
         left_out=list_affected(result.left_out),
         evictions=list_affected(result.evictions),
         problem=result.problem,
+        setup_advice=result.setup_advice,
     )
 
 

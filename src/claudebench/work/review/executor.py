@@ -1,7 +1,8 @@
-"""The executor carries out the drops, new messages and merges that the dashboard records. The server runs no git.
+"""The executor carries out the drops, new messages, merges and previews that the dashboard records.
 
-It remembers nothing. Each pass compares the server's records with git, so the next executor continues after a kill.
-Executors take the series' turn before they read a request for the last time, so only one of them merges it.
+The server runs no git. The executor remembers nothing. Each pass compares the server's records with git, so the next
+executor continues after a kill. Executors take the series' turn before they read a request for the last time, so only
+one of them merges it.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.target import TargetMerger
 from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, excerpt_output, fit, list_names, quote_output
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
+from claudebench.work.review.preview.host import PreviewHost
 from claudebench.work.review.repository import digest_from_git, read_reviewed_series
 from claudebench.work.review.rewording import ChangeRewording
 
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
 HEARTBEAT_S = 2.5
 LEASE_MS = 8_000  # how long the dashboard still counts on a killed executor
 LEAVE_WITHIN_S = 1.0
+PREVIEW_REQUESTED = "change.preview_requested"
 EVENT_TYPES = ("change.merge_requested", "change.reword_requested", "change.dropped", "change.landed")
 FAILURES = (ClaudeBenchError, GitError, MergeQueuePaused, OSError)
 
@@ -49,14 +52,15 @@ async def executing_decisions(
     """Carry out the user's waiting and new decisions during the block. Its normal end waits for a running merge."""
     executor = DecisionExecutor(repository, landing, client, emit)
     await executor.renew_lease()
-    loops = [asyncio.create_task(loop()) for loop in (executor.run_passes, executor.follow_events, executor.keep_alive)]
+    functions = (executor.run_passes, executor.follow_events, executor.keep_alive, executor.previews.run)
+    loops = [asyncio.create_task(function()) for function in functions]
     try:
         yield executor
         await executor.wait_until_idle()
     finally:
         for loop in loops:
             loop.cancel()
-        await asyncio.wait(loops)  # until the check's processes have ended
+        await asyncio.wait(loops)  # until the processes of checks and previews have ended
         with suppress(ClaudeBenchError):
             await executor.renew_lease(lease_ms=0, timeout_s=LEAVE_WITHIN_S)
 
@@ -74,6 +78,7 @@ class DecisionExecutor:
         self._is_due = asyncio.Event()
         self._is_idle = asyncio.Event()
         self._needs_retry = False
+        self.previews = PreviewHost(repository, landing, client, emit, self._id)
 
     @property
     def position(self) -> str:
@@ -90,9 +95,10 @@ class DecisionExecutor:
             target=to_utf8(self._repository.project.target),
             lease_ms=lease_ms,
         )
-        if lease.merge_clone != self._lease.merge_clone:
-            self._wake()
+        has_changed = lease.merge_clone != self._lease.merge_clone
         self._lease = lease
+        if has_changed:
+            self._wake()
 
     async def wait_until_idle(self) -> None:
         """Wait until no pass runs or is due."""
@@ -113,11 +119,13 @@ class DecisionExecutor:
     async def follow_events(self) -> None:
         """Make a pass due after each decision."""
         while True:
-            stream = self._client.events(*EVENT_TYPES, after=self._lease.position)
+            stream = self._client.events(*EVENT_TYPES, PREVIEW_REQUESTED, after=self._lease.position)
             with suppress(ClaudeBenchError):
                 async with aclosing(stream):
                     async for event in stream:
-                        if await self._needs_pass(event.type, event.payload["id"]):
+                        if event.type == PREVIEW_REQUESTED:
+                            self._wake_previews()
+                        elif await self._needs_pass(event.type, event.payload["id"]):
                             self._wake()
             await asyncio.sleep(HEARTBEAT_S)
             self._needs_retry = True  # the next stream starts after any events that this one has missed
@@ -148,6 +156,10 @@ class DecisionExecutor:
     def _wake(self) -> None:
         self._is_idle.clear()
         self._is_due.set()
+        self._wake_previews()
+
+    def _wake_previews(self) -> None:
+        self.previews.wake(takes_more=self._lease.merge_clone == self._landing.refs.local_series)
 
 
 class DecisionPass:
@@ -225,8 +237,8 @@ class DecisionPass:
         if self._repository.project.remote:
             text += f" · {self._repository.project.target} is not pushed to {self._repository.project.remote} yet"
         self._emit(ProgressEvent(ProgressKind.MERGE, text))
-        if result.problem:
-            self._emit(ProgressEvent(ProgressKind.REVIEW, result.problem))
+        for note in filter(None, (result.setup_advice, result.problem)):
+            self._emit(ProgressEvent(ProgressKind.REVIEW, note))
 
     async def _require_as_read(self, view: SeriesView, requests: list[ChangeRecord]) -> None:
         """Raise `Conflict` unless git has exactly the approved changes. Records that differ get git's diff."""

@@ -77,7 +77,7 @@ async def run_shell(
         failures.add(lines)
         on_output(output)
 
-    env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
+    env = without_own_variables(environment)
     timed_out = False
     try:
         async with asyncio.timeout(timeout_s):
@@ -108,6 +108,11 @@ async def run_shell(
     output = failures.put_above(output, CHECK_BYTES_MAX)
     log_id = logs.save(mark_missing_start(bytes(plain.tail)))
     return CheckResult("failed", command, seconds, output, timed_out, has_tests=has_tests, log_id=log_id)
+
+
+def without_own_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment without ClaudeBench's variables, which can hold the user's token."""
+    return {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
 
 
 def reserve_port(preferred: int) -> socket.socket:

@@ -297,11 +297,16 @@ class Worktree:
         if leftovers := await find_leftovers(files):
             await trim(files)
             return leftovers
+        await self.delete()
+        return []
+
+    async def delete(self) -> None:
+        """Delete the worktree and its branch, whatever they contain."""
+        files = self.files
         await files.delete()
         await asyncio.to_thread(delete_temporary_folder, files.record.temporary_folder)
         await files.delete_refs()
         files.save(base="", head="", restored=[], stale_manifests=[], conflicts=[], state=RoundState())
-        return []
 
     async def close(self) -> None:
         """Commit the work at the end of an attempt. If there is none, remove the worktree."""
@@ -604,7 +609,7 @@ class Worktrees:
         """
         for number in count(1):
             name = self._prefix + task.id + (f"-{number}" if number > 1 else "")
-            async with self._lock(name, f"claudebench/{name}", task.created_at) as files:
+            async with self.lock(name, f"claudebench/{name}", task.created_at) as files:
                 if not files:  # the name is taken, so try `t-17-2`, `t-17-3` and so on
                     continue
                 worktree = Worktree(files, change_id_of(task.id, task.created_at), on_output)
@@ -660,7 +665,7 @@ class Worktrees:
     async def lock_check_worktree(self, slot: int = 1) -> AsyncIterator[WorktreeDirectory]:
         """Yield a check worktree as its last check has left it."""
         name = "check" if slot == 1 else f"check-{slot}"
-        async with self._lock(name, branch="", created_at="") as files:
+        async with self.lock(name, branch="", created_at="") as files:
             if not files:
                 raise GitError(f"{self._worktrees_dir / name} is needed for the check; move it away")
             yield files
@@ -683,14 +688,14 @@ class Worktrees:
 
     async def trim(self, stored: StoredWorktree) -> None:
         """Delete a worktree's dependencies, caches and build output, unless it is in use."""
-        async with self._lock(stored.name, f"claudebench/{stored.name}", stored.created_at, wait=False) as files:
+        async with self.lock(stored.name, f"claudebench/{stored.name}", stored.created_at, wait=False) as files:
             if files and files.is_intact:
                 await trim(files)
 
     @asynccontextmanager
     async def scratch(self, commit: str) -> AsyncIterator[WorktreeDirectory]:
         """Yield a worktree at a commit, without running the setup. It is deleted afterwards, whatever it contains."""
-        async with self._lock(SCRATCH, branch="", created_at="") as files:
+        async with self.lock(SCRATCH, branch="", created_at="") as files:
             if not files:
                 raise GitError(f"{self._worktrees_dir / SCRATCH} is needed for a trial; move it away")
             try:
@@ -718,7 +723,7 @@ class Worktrees:
                 with suppress(GitError, OSError):  # its next use tries again, and reports the error
                     created_at = read_record(file).created_at
                     branch = f"claudebench/{file.stem}" if created_at else ""
-                    async with self._lock(file.stem, branch, created_at, wait=False) as files:
+                    async with self.lock(file.stem, branch, created_at, wait=False) as files:
                         if files:  # taking the lock has moved it
                             await report_new_path(server, former, path)
 
@@ -730,13 +735,13 @@ class Worktrees:
         """Delete the scratch worktree of a killed worker, with its copies of the included files."""
         if not (self._records_dir / f"{SCRATCH}.json").exists():
             return
-        async with self._lock(SCRATCH, branch="", created_at="", wait=False) as files:
+        async with self.lock(SCRATCH, branch="", created_at="", wait=False) as files:
             if files:
                 await files.delete()
                 files.save(base="")
 
     @asynccontextmanager
-    async def _lock(
+    async def lock(
         self, name: str, branch: str, created_at: str, *, wait: bool = True
     ) -> AsyncIterator[WorktreeDirectory | None]:
         """Wait for the lock of a worktree. Yield None if its name belongs to another task or to the user.

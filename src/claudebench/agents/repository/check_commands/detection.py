@@ -1,4 +1,4 @@
-"""Guesses a project's setup and check from its files: the standard commands of each ecosystem, whatever CI runs.
+"""Guesses a project's commands from its files: the standard commands of each ecosystem, whatever CI runs.
 
 The files can be hostile, so they only select among fixed commands, and add only plain names to them (`SAFE_NAME`).
 """
@@ -46,6 +46,7 @@ class ProposedCommands(NamedTuple):
     setup: str = ""
     check: str = ""
     source: str = ""
+    run: str = ""
 
 
 class _DetectedProject(NamedTuple):
@@ -55,7 +56,7 @@ class _DetectedProject(NamedTuple):
 
 
 def propose(top: Path, directory: str = "") -> ProposedCommands:
-    """Propose setup and check commands that run in `directory`, a folder relative to the checkout's `top`."""
+    """Propose commands that run in `directory`, a folder relative to the checkout's `top`."""
     root = ProjectFolder(BoundedReader(top))
     start = root.enter(directory)
     projects = _detect_with_subprojects(start) or _detect_with_subprojects(start, allow_last_resort=True)
@@ -64,6 +65,7 @@ def propose(top: Path, directory: str = "") -> ProposedCommands:
 
     setup = []
     check = []
+    run = ""
     sources = []
     if root.read(".gitmodules"):  # submodules are empty in a new worktree
         setup.append("git submodule update --init --recursive")
@@ -71,9 +73,11 @@ def propose(top: Path, directory: str = "") -> ProposedCommands:
         if steps.setup:
             setup.append(_join_steps(steps.setup, steps.workspace or folder, start))
         check.append(_join_steps(steps.check, folder, start))
+        if steps.run:  # the folder's own project comes last, and so wins
+            run = _join_steps([steps.run], folder, start)
         sources.append(str(folder.path / steps.source))
     # The members of a workspace have the same setup.
-    return ProposedCommands(" && ".join(dict.fromkeys(setup)), " && ".join(check), ", ".join(sources))
+    return ProposedCommands(" && ".join(dict.fromkeys(setup)), " && ".join(check), ", ".join(sources), run)
 
 
 def find_project_directory(top: Path, subdirectory: str) -> str:

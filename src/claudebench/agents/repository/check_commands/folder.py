@@ -29,7 +29,7 @@ SAFE_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 
 
 class CommandSteps(NamedTuple):
-    """The setup and check commands for one language in one folder.
+    """The setup, check and run commands for one language in one folder.
 
     `source` is the file that suggests them. The setup runs in `workspace` if that folder has the shared lock file.
     A last resort, such as a build without tests, is proposed only if nothing else is found.
@@ -40,6 +40,7 @@ class CommandSteps(NamedTuple):
     check: list[str]
     workspace: ProjectFolder | None = None
     is_last_resort: bool = False
+    run: str = ""
 
 
 class BoundedReader:

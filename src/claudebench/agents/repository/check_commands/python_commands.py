@@ -37,7 +37,21 @@ def detect(folder: ProjectFolder) -> CommandSteps | None:
     if steps := _use_uv(folder, test) or _use_manager(folder, test) or _use_tox(folder):
         return steps
     source = manifests[0] if manifests else test_file
-    return CommandSteps(source, _create_venv(folder, test), [ACTIVATE, test], is_last_resort=not manifests)
+    run = _choose_run_command(folder, prefix=f"{ACTIVATE} &&")
+    return CommandSteps(source, _create_venv(folder, test), [ACTIVATE, test], is_last_resort=not manifests, run=run)
+
+
+def _choose_run_command(folder: ProjectFolder, prefix: str) -> str:
+    """Return the command for a development server, or ''. `prefix` runs a program in the project's environment."""
+    if _is_django(folder):
+        return f'{prefix} python manage.py runserver "${{PORT:-8000}}"'
+    if "flask" in folder.read(".flaskenv", "app.py", "wsgi.py").lower():
+        return f'{prefix} flask run --port "${{PORT:-5000}}"'
+    return ""
+
+
+def _is_django(folder: ProjectFolder) -> bool:
+    return "django" in folder.read("manage.py").lower()  # Flask applications can have this file too
 
 
 def _find_test(folder: ProjectFolder) -> str:
@@ -50,8 +64,7 @@ def _find_test(folder: ProjectFolder) -> str:
 
 def _choose_test_command(folder: ProjectFolder, test_file: str) -> str:
     manifests = folder.read(*MANIFESTS)
-    is_django = "django" in folder.read("manage.py").lower()  # Flask applications can have this file too
-    if is_django and not re.search(r"pytest[-_]django", manifests):
+    if _is_django(folder) and not re.search(r"pytest[-_]django", manifests):
         return "python manage.py test --noinput"
     if not test_file:
         return ""
@@ -73,14 +86,16 @@ def _use_uv(folder: ProjectFolder, test: str) -> CommandSteps | None:
         options.append("--all-packages")  # the members share one environment, and often the root's tools
     if test == PYTEST and '"pytest' not in folder.read(PYPROJECT) + root.read(PYPROJECT):
         test = f"--with pytest {test}"
-    return CommandSteps(PYPROJECT, [" ".join(["uv sync --locked", *options])], [f"uv run --locked {test}"])
+    run = _choose_run_command(folder, prefix="uv run --locked")
+    return CommandSteps(PYPROJECT, [" ".join(["uv sync --locked", *options])], [f"uv run --locked {test}"], run=run)
 
 
 def _use_manager(folder: ProjectFolder, test: str) -> CommandSteps | None:
     for lock, (name, install) in MANAGERS.items():
         program = _find_program(name)
         if program and folder.has_committed(lock):
-            return CommandSteps(lock, [f"{program} {install}"], [f"{program} run {test}"])
+            run = _choose_run_command(folder, prefix=f"{program} run")
+            return CommandSteps(lock, [f"{program} {install}"], [f"{program} run {test}"], run=run)
     return None
 
 

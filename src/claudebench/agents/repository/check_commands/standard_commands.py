@@ -35,7 +35,8 @@ def detect_node(folder: ProjectFolder) -> CommandSteps | None:
     check = [f"{manager} run {name}" for name in NODE_STEPS if name in usable]
     if test:  # in the user's own checkout, nothing else sets the variable, and Vitest would watch for changes
         check.append(f"CI=true {manager} run {test}")
-    return CommandSteps("package.json", [f"{manager} {install}"], check, root, is_last_resort=not test)
+    run = next((f"{manager} run {name}" for name in ("dev", "start") if name in scripts), "")
+    return CommandSteps("package.json", [f"{manager} {install}"], check, root, is_last_resort=not test, run=run)
 
 
 def _is_node_workspace(folder: ProjectFolder) -> bool:

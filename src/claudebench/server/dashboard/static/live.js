@@ -9,6 +9,7 @@ import { passedSince, writeDurations, writeTimes } from "./times.js";
 
 const LOST_AFTER_MS = 3000;
 const REFRESH_EVERY_MS = 10_000; // ages and measurements change without an event
+const PROGRESS_EVERY_MS = 1500; // so does a running program's log
 const ANSWER_WITHIN_MS = 15_000;
 const PAUSE_MIN_MS = 500;
 const PAUSE_MAX_MS = 5000;
@@ -105,7 +106,8 @@ function pauseOrResume() {
 // Runs every second: detects a lost connection, updates the durations and the status, and refreshes an old page.
 function tick() {
   if (passedSince(repliedAt) > LOST_AFTER_MS) isLost = true;
-  if (passedSince(refreshedAt) > REFRESH_EVERY_MS) isChanged = true;
+  const intervalMs = main.querySelector("[data-in-progress]") ? PROGRESS_EVERY_MS : REFRESH_EVERY_MS;
+  if (passedSince(refreshedAt) > intervalMs) isChanged = true;
   if (!isLost && !isPaused && !document.hidden) writeDurations(main, Date.now() + clockOffset);
   if (written === null && !isLost) return; // still connecting
   const waiting = Math.max(0, written - writtenAtPause);

@@ -50,6 +50,8 @@ EVENTS = (
     EventType("change.reword_requested", "the user wrote a new commit message for a change", ChangeTransition),
     EventType("change.reworded", "the commits of a change received the user's message", ChangeTransition),
     EventType("change.reword_failed", "the user's commit message was refused", ChangeTransition),
+    EventType("change.preview_requested", "the user requested a preview of a change", ChangeTransition),
+    EventType("change.preview_cancelled", "the user ended a preview of a change", ChangeTransition),
     EventType("change.merge_requested", "the user requested the merge of an approved revision", ChangeTransition),
     EventType("change.merge_failed", "a requested merge did not happen", ChangeTransition),
     EventType("change.merged_locally", "a revision reached a local target, and is not pushed yet", ChangeTransition),

@@ -55,6 +55,7 @@ Count = Annotated[int, Meta(ge=0, le=2**53)]
 ChangeDigest = Annotated[str, Meta(max_length=64, description="The change's `digest` when the user read it")]
 CommitMessageText = Annotated[str, Meta(max_length=SUMMARY_BYTES_MAX)]
 CloneName = Annotated[str, Meta(max_length=64, description="Identifies the caller's clone of the repository")]
+ExecutorId = Annotated[str, Meta(min_length=1, max_length=64, description="A random id of the calling process")]
 PageCursor = Annotated[str, Meta(pattern=r"^[0-9]{1,14}$(?!\n)", extra={"form": "the nextCursor of the previous page"})]
 
 
@@ -221,7 +222,7 @@ class ChangeRewordRequest(ChangeRequest):
 
 class ChangeHeartbeatRequest(ChangeRequest):
     series: WrittenSeries
-    executor: Annotated[str, Meta(min_length=1, max_length=64, description="A random id of the calling process")]
+    executor: ExecutorId
     clone: CloneName
     target: Annotated[str, Meta(max_length=500, description="The name of the target branch")]
     lease_ms: Annotated[int, Meta(ge=0, le=60_000, description="How long it counts as alive; 0 when it stops")]

@@ -10,7 +10,7 @@ import shutil
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
 from select import select
 from subprocess import PIPE, Popen
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from claudebench.work.programs.sandbox.limits import LimitWatch
     from claudebench.work.programs.sandbox.network.gate import Gate
+    from claudebench.work.programs.sandbox.network.publisher import PortPublisher
 
 ENTRY = Path(__file__).resolve().with_name("entry.py")
 PYTHON = os.path.realpath(sys.executable)
@@ -68,6 +69,7 @@ class Confinement(NamedTuple):
     mount_options: Sequence[str]
     gate: Gate
     watch: LimitWatch
+    publisher: PortPublisher | None = None
 
 
 class ConfinedCommand(NamedTuple):
@@ -130,9 +132,12 @@ async def _serve(channel: socket.socket, confinement: Confinement) -> None:
         await has_message.wait()
     finally:
         loop.remove_reader(channel)
-    _, (namespace, *folders), _, _ = socket.recv_fds(channel, 1, len(SENT_TO_WORKER))
+    _, (namespace, *descriptors), _, _ = socket.recv_fds(channel, 1, len(SENT_TO_WORKER))
+    folders = WatchedFolders(*descriptors)
+    _, gate, watch, publisher = confinement
+    publishing = publisher.serving(namespace, folders.proc, gate) if publisher else nullcontext()
     try:
-        async with confinement.watch.watching(WatchedFolders(*folders)), confinement.gate.serving(namespace):
+        async with watch.watching(folders), gate.serving(namespace), publishing:
             channel.send(NETWORK_READY)
             await loop.create_future()
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Reads the files in which an agent proposes a setup and a check. They are as hostile as the repository."""
+"""Reads the files in which an agent proposes a project's commands. They are as hostile as the repository."""
 
 from __future__ import annotations
 
@@ -95,6 +95,7 @@ def prepare_answer_folder(folder: Path, commands: ProjectCommands | None, steps:
     if commands:
         (answer / "setup.sh").write_text(f"{commands.setup}\n")
         (answer / "check.sh").write_text(f"{commands.check}\n")
+        (answer / "run.sh").write_text(f"{commands.run}\n")
     if steps:
         (answer / "steps").write_bytes(msgspec.json.encode(steps))
 
@@ -106,7 +107,11 @@ def read_answer(folder: Path) -> AgentAnswer:
         ValueError: it is missing or invalid. The message is meant for the agent.
     """
     answer = folder / ANSWER_FOLDER
-    commands = ProjectCommands(setup=_read_command(answer / "setup.sh"), check=_read_command(answer / "check.sh"))
+    commands = ProjectCommands(
+        setup=_read_command(answer / "setup.sh"),
+        check=_read_command(answer / "check.sh"),
+        run=_read_command(answer / "run.sh"),
+    )
     if not commands.check:
         raise ValueError("check.sh is missing or empty")
     content = read_small(answer / "steps") or b"{}"

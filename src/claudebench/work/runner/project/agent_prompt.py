@@ -23,15 +23,19 @@ Derive a setup and a check for the project in your working directory. A merge qu
 passes, so the check should fail whenever the project's CI would. Read the CI files, and the scripts and settings \
 that they use. Without CI, follow AGENTS.md, CONTRIBUTING.md and the project's own scripts.
 
-Write three files into the folder {ANSWER_FOLDER}:
+Write these files into the folder {ANSWER_FOLDER}:
 
 - `setup.sh` installs the dependencies into a fresh checkout. It runs again only when they change, so it must not \
 build the project's code. It must not change a tracked file, so install the locked versions. It may be empty.
 - `check.sh` runs CI's checks, such as lint, formatting, types, migrations, build and tests. Put the tests last, and \
 let them print their summary.
+- `run.sh` lets a person try a change in a browser, after the setup. It starts the development server in the \
+foreground, on the port `${{PORT:-N}}`, where N is the project's usual port. The browser connects to \
+`$PREVIEW_HOST`. First give it a private database, as described below, with its migrations and any sample data that \
+the project has. Leave the file out if the project serves no pages.
 - `steps` accounts for CI, in the JSON format below.
 
-Each script runs with `sh -e`, in this directory, in its own shell. The check also gets CI=true. A person reads both, \
+Each script runs with `sh -e`, in this directory, in its own shell. The check also gets CI=true. A person reads them, \
 so keep them short and plain: ASCII, at most {SCRIPT_LINES_MAX} lines, one command on each line. `sh -e` ignores a \
 failure before `&&`, before `|` and after `!`, so avoid these. For a subfolder, write `(cd web && npm test)`.
 
@@ -42,7 +46,7 @@ Rules:
 - Install missing tools inside the checkout, where no linter reads them, or run them with uvx or npx. Use no sudo and \
 no global install, change no setting of the machine, and install no Git hooks.
 - Export the variables to which CI gives plain values. Use dummy values for secrets. If the project needs a `.env`, \
-let the setup copy the committed example. Never read the user's own credentials.
+let the setup copy the committed example, unless the file exists. Never read the user's own credentials.
 - Never hide a failure, and never restore files with git. A build may regenerate a tracked file.
 - Tests that need a database or another service must run. The check starts a private server in a temporary folder, \
 and a trap ends it. A server from the setup does not survive. Several checks run at once, and none may reach the \
@@ -76,7 +80,8 @@ Give a name and a reason of a few words. `steps` may be empty. \
 A step that you do not mention is shown to the user as left out.
 
 Write the files early, because you have about 25 tool calls. Then run `sh -e {ANSWER_FOLDER}/setup.sh` and \
-`CI=true sh -e {ANSWER_FOLDER}/check.sh`, and correct them. Everything else here is discarded, so do not fix the \
+`CI=true sh -e {ANSWER_FOLDER}/check.sh`, request one page from `run.sh` and end it, and correct them. \
+Everything else here is discarded, so do not fix the \
 project, commit, or add tasks. If you call finish_task, report `no_change` with one sentence."""
 LEAVE_OUT_FAILURES = """\
 A step may fail although nothing was changed, for example because a newer linter is stricter. No work could land then. \

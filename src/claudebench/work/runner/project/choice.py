@@ -144,7 +144,7 @@ class ProjectChoice:
         self.dialogue.show(f"The commands are saved. {CHOOSE_AGAIN}")
         scripts = {role: path for role in CommandRole if (path := find_script(self.checkout.main, role))}
         for role, path in scripts.items():
-            self.dialogue.show(f"To edit the {role}, open {path}")
+            self.dialogue.show(f"To edit the {role} script, open {path}")
         is_first_save = not self.saved or not self.saved.verified
         if is_first_save and not scripts and not self.project.team_digest:
             self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
@@ -315,11 +315,13 @@ class ProjectChooser:
         check = self._options.check
         if check is None or check == ASK:
             return None
-        setup = self._saved.setup if self._saved and self._saved.directory == self._directory else ""
-        commands = self._with_setup_option(ProjectCommands(setup=setup, check=check.strip(), directory=self._directory))
+        commands = ProjectCommands(check="", directory=self._directory)
+        if self._saved and self._saved.directory == self._directory:
+            commands = ProjectCommands.of(self._saved)
+        commands = self._with_setup_option(replace(commands, check=check.strip()))
         if team and commands.options == team.options:  # typing them confirms them
             self._project = replace(self._project, team_digest=team.digest)
-            return team
+            return replace(team, run=commands.run)  # no option has shown the team's
         return commands
 
     def _from_team(self, team: ProjectCommands | None) -> ProjectCommands | None:
@@ -332,7 +334,8 @@ class ProjectChooser:
             if ProjectCommands.of(self._saved) in {team, commands}:
                 return commands
             if was_answered and self._from_saved():
-                self._dialogue.show(f"Your own commands are used instead of {PROJECT_FILE}. {CHOOSE_AGAIN}")
+                if ProjectCommands.of(self._saved).options != commands.options:
+                    self._dialogue.show(f"Your own commands are used instead of {PROJECT_FILE}. {CHOOSE_AGAIN}")
                 return None
         heading = f"{PROJECT_FILE} on {self._repository.target_name} has commands that need your confirmation"
         if not self._dialogue.is_interactive:
@@ -371,9 +374,9 @@ class ProjectChooser:
     def _confirm_derived(self, commands: ProjectCommands) -> bool:
         """Return whether the commands may run, although an agent may have derived them without a terminal."""
         saved = self._saved
-        unseen = {saved.setup, saved.check} if saved and saved.unconfirmed else set()
+        unseen = {saved.setup, saved.check, saved.run} if saved and saved.unconfirmed else set()
         unseen -= {"", self._options.setup, self._options.check}
-        if unseen.isdisjoint({commands.setup, commands.check}):
+        if unseen.isdisjoint({commands.setup, commands.check, commands.run}):
             self._project = replace(self._project, unconfirmed=False)
             return True
         if not self._dialogue.is_interactive:

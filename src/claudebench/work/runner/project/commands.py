@@ -1,4 +1,4 @@
-"""A project's setup and check as one value, and the validation of those that a repository or an agent supplies."""
+"""A project's commands as one value, and the validation of those that a repository or an agent supplies."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from claudebench.base.machine.project import Project
     from claudebench.work.git.command import Git
 
-COMMAND_CHARACTERS_MAX = 800  # so that both commands fit on one screen
+COMMAND_CHARACTERS_MAX = 800  # so that the commands fit on one screen
 PROBLEM_CHARACTERS_MAX = 200
 
 
@@ -33,20 +33,21 @@ class InvalidProjectFile(SettingsError):
 
 
 class ProjectCommands(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A setup, a check, and the folder in which they run."""
+    """A setup, a check, a run command, and the folder in which they run."""
 
     setup: str = ""
     check: str
+    run: str = ""
     directory: str = ""
 
     @classmethod
     def of(cls, project: Project) -> ProjectCommands:
         """Return a project's commands."""
-        return cls(setup=project.setup, check=project.check, directory=project.directory)
+        return cls(setup=project.setup, check=project.check, run=project.run, directory=project.directory)
 
     @property
     def digest(self) -> str:
-        """A hash that changes with either command and with the folder."""
+        """A hash that changes with each command and with the folder."""
         return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:32]
 
     @property
@@ -56,19 +57,21 @@ class ProjectCommands(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
     @property
     def options(self) -> str:
-        """The options of `claudebench work` that select these commands, quoted for a shell."""
+        """The options of `claudebench work` that select this setup and check, quoted for a shell."""
         return shlex.join(["--setup", self.setup, "--check", self.check])
 
     def describe(self) -> str:
-        """Return both commands in full, indented, and the folder unless it is the top directory."""
+        """Return the commands in full, indented, and the folder unless it is the top directory."""
         lines = [_describe_command("setup", self.setup), _describe_command("check", self.check)]
+        if self.run:
+            lines.append(_describe_command("run", self.run))
         if self.directory:
             lines.append(f"  in:    {self.directory}/")
         return "\n".join(lines)
 
     def require_displayable(self) -> None:
-        """Raise `ValueError` unless a terminal shows both commands exactly as the shell reads them."""
-        for name, command in (("setup", self.setup), ("check", self.check)):
+        """Raise `ValueError` unless a terminal shows the commands exactly as the shell reads them."""
+        for name, command in (("setup", self.setup), ("check", self.check), ("run command", self.run)):
             # Unicode has invisible letters, lookalikes, and letters that reverse the text around them.
             if not command.isascii() or not command.isprintable() or len(command) > COMMAND_CHARACTERS_MAX:
                 raise ValueError(f"the {name} must be one line of up to {COMMAND_CHARACTERS_MAX} ASCII characters")
@@ -77,7 +80,7 @@ class ProjectCommands(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 def _describe_command(name: str, command: str) -> str:
     if is_script(command):  # the prefix keeps its lines from imitating our own
         return f"  {name}:\n" + textwrap.indent(command, "    | ", lambda _: True)
-    return f"  {name}: {command or '(none)'}"
+    return f"  {name + ':':6} {command or '(none)'}"
 
 
 async def read_team_commands(git: Git, target: str) -> ProjectCommands | None:

@@ -166,7 +166,8 @@ class CommandSearch:
             raise SettingsError(
                 f"these commands were only a guess, and are not saved. {HOW_TO_CHOOSE}. If they are right, add --repair"
             )
-        return trial
+        # No trial has tested the guessed run command, so `review try` asks for it.
+        return trial._replace(commands=msgspec.structs.replace(trial.commands, run=""))
 
     # Trials
 
@@ -251,7 +252,7 @@ class CommandSearch:
             self._dialogue.show("No tests were found.")
             return None
         setup = guess.setup if setup is None else setup
-        commands = ProjectCommands(setup=setup, check=guess.check, directory=directory)
+        commands = ProjectCommands(setup=setup, check=guess.check, run=guess.run, directory=directory)
         self._dialogue.show(f"Guessed from {guess.source}:\n{commands.describe()}")
         if must_ask and not confirm_run(self._dialogue, self.project):
             return None
@@ -345,7 +346,8 @@ class CommandSearch:
         check = self._ask_for_command("Check command, which each change must pass", earlier.check)
         if not check and not self._dialogue.confirm("Let work land unchecked?"):
             return None
-        commands = ProjectCommands(setup=setup, check=check, directory=self.project.directory)
+        run = earlier.run and self._ask_for_command("Run command, which starts the application", earlier.run)
+        commands = ProjectCommands(setup=setup, check=check, run=run, directory=self.project.directory)
         return await self.try_commands(commands, trial.derivation if trial else None)
 
     def _ask_for_command(self, question: str, earlier: str) -> str:
@@ -416,7 +418,7 @@ class CommandSearch:
 
 
 def _describe_changes(saved: ProjectCommands, commands: ProjectCommands) -> str:
-    lines = difflib.ndiff(saved.text.splitlines(), commands.text.splitlines())
+    lines = difflib.ndiff(f"{saved.text}\n{saved.run}".splitlines(), f"{commands.text}\n{commands.run}".splitlines())
     changes = [line for line in lines if line.startswith(("-", "+"))]
     return "\n  ".join(["Compared with your saved commands:", *(changes or ["no change"])])
 

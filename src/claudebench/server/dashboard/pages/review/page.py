@@ -34,6 +34,7 @@ from claudebench.server.dashboard.pages.task import as_client_task
 from claudebench.work.domains.backlog import explanation as explanation_commands
 from claudebench.work.domains.backlog import issues as issue_commands
 from claudebench.work.domains.changes import changes as change_commands
+from claudebench.work.domains.changes import previews as preview_commands
 from claudebench.work.domains.changes.model import ChangeListRequest
 from claudebench.work.forge.links import find_unattended
 from claudebench.work.merge_queue.builds_on import BuildGraph, Dependants
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 
     from claudebench.agents.domains.usage.model import UsageRow
     from claudebench.client.records.issue import UnapprovedText
+    from claudebench.client.records.preview import PreviewStatus
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pages.review.entries import ReviewEntry
     from claudebench.work.domains.backlog.explanation import TaskExplanation
@@ -83,6 +85,7 @@ class OpenChange:
         dependants: the work that builds on it.
         rejection: the overall comment of the last rejection.
         issue_text: the outsider's text that waits for approval, if the user may approve it.
+        preview: the viewer's latest preview of it.
         next_url: the next undecided change, or else the summary.
     """
 
@@ -96,6 +99,7 @@ class OpenChange:
     dependants: Dependants
     rejection: str
     issue_text: UnapprovedText | None
+    preview: PreviewStatus | None
     next_url: str
     refresh_url: str
     diff_url: str
@@ -179,6 +183,7 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
         dependants=graph.list_dependants(entry.item.id),
         rejection=_find_rejection(entry),
         issue_text=await _read_issue_text(page, entry),
+        preview=await _read_preview(page, entry),
         next_url=_find_next_url(page, entry, entries),
         refresh_url=review_url(page, entry.workspace, "/review", **shown, list=1 if shows_list else ""),
         diff_url=review_url(page, entry.workspace, "/review/diff", **shown),
@@ -192,6 +197,15 @@ async def _read_issue_text(page: PageRequest, entry: ReviewEntry) -> UnapprovedT
         with suppress(Conflict, NotFound):  # it has just been approved
             text = await page.read(issue_commands.get_text, TaskIdRequest(id=issue.task_id), entry.workspace)
     return text
+
+
+async def _read_preview(page: PageRequest, entry: ReviewEntry) -> PreviewStatus | None:
+    preview: PreviewStatus | None = None
+    if entry.record.landed_revision and page.may("change.request_preview"):
+        request = preview_commands.ChangeGetPreviewRequest(id=entry.record.id)
+        with suppress(NotFound):
+            preview = await page.read(preview_commands.get_preview, request, entry.workspace)
+    return preview
 
 
 async def _list_unattended(page: PageRequest, entries: list[ReviewEntry]) -> dict[str, UnattendedPulls]:

@@ -12,7 +12,7 @@ import socket
 import struct
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from claudebench.work.programs.sandbox.network.destinations import (
     LOCALHOST,
@@ -22,10 +22,12 @@ from claudebench.work.programs.sandbox.network.destinations import (
 )
 from claudebench.work.programs.sandbox.network.name_server import NameKind, NameServer
 from claudebench.work.programs.sandbox.network.namespace import (
+    GATE_PORT,
     SANDBOX_ADDRESS,
     SocketKind,
     configure_network,
     create_sockets,
+    finish_in_thread,
 )
 from claudebench.work.programs.sandbox.network.outbound import (
     LOOPBACK_ADDRESSES,
@@ -43,12 +45,11 @@ from claudebench.work.programs.sandbox.network.refusals import NetworkRefusal, R
 from claudebench.work.programs.sandbox.network.streams import BUFFER_BYTES, ByteStream, closing_stream, exchange
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+    from collections.abc import AsyncIterator, Coroutine, Sequence
 
     from claudebench.work.programs.sandbox.network.refusals import NetworkLog, RefusalNotice
     from claudebench.work.programs.sandbox.network.rules import NetworkRules
 
-T = TypeVar("T")
 HOSTS_FILE = Path("/etc/hosts")
 RESOLVER_FILE = Path("/etc/resolv.conf")
 SO_ORIGINAL_DST = 80  # linux/netfilter_ipv4.h
@@ -110,13 +111,18 @@ class Gate:
         self._tasks: set[asyncio.Task[None]] = set()
         self._sockets = ExitStack()
 
+    @property
+    def own_ports(self) -> set[int]:
+        """The ports on which the gate itself listens in the sandbox."""
+        return {GATE_PORT, *(destination.port for destination in self._named_ports)}
+
     @asynccontextmanager
     async def serving(self, namespace: int) -> AsyncIterator[None]:
         """Connect a network namespace to the outside during the block. Raises `OSError` if it cannot be configured."""
         _raise_open_files_limit()
         with self._sockets:
             ports = self._list_new_ports()
-            sockets = await _finish_in_thread(lambda: configure_network(namespace, _list_kinds(ports), self._sockets))
+            sockets = await finish_in_thread(lambda: configure_network(namespace, _list_kinds(ports), self._sockets))
             watch = PortWatch(sockets.watchers, self._notice_missed_port)
             try:
                 self._listen_on(ports, sockets.spare)
@@ -179,7 +185,7 @@ class Gate:
 
     async def _open_ports(self, namespace: int, ports: Sequence[Destination]) -> None:
         with suppress(OSError):
-            spare = await _finish_in_thread(lambda: create_sockets(namespace, _list_kinds(ports), self._sockets))
+            spare = await finish_in_thread(lambda: create_sockets(namespace, _list_kinds(ports), self._sockets))
             self._listen_on(ports, spare)
 
     # Connections
@@ -295,15 +301,6 @@ def _family_of(address: str) -> int:
 def _list_kinds(ports: Sequence[Destination]) -> list[SocketKind]:
     addresses = (address for destination in ports for address in _list_inner_addresses(destination))
     return [SocketKind(_family_of(address), socket.SOCK_STREAM) for address in addresses]
-
-
-async def _finish_in_thread(function: Callable[[], T]) -> T:
-    """Call a function in a thread. A cancellation waits for it, because it uses descriptors that are closed next."""
-    running = asyncio.ensure_future(asyncio.to_thread(function))
-    try:
-        return await asyncio.shield(running)
-    finally:
-        await asyncio.wait([running])
 
 
 def _raise_open_files_limit() -> None:

@@ -6,18 +6,20 @@ proxy setting. The worker can bind any port in there, because its user has creat
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from claudebench.work.programs.sandbox.network import netlink
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from contextlib import ExitStack
 
+T = TypeVar("T")
 SANDBOX_ADDRESS = "198.18.0.1"
 """The sandbox's own address, and its name server. The range is reserved for benchmarks (RFC 2544)."""
 GATE_PORT = 1  # no program in the sandbox may bind a port below 1024
@@ -81,6 +83,15 @@ def create_sockets(namespace: int, kinds: Sequence[SocketKind], cleanup: ExitSta
             created.setblocking(False)
             sockets.append(created)
     return sockets
+
+
+async def finish_in_thread(function: Callable[[], T]) -> T:
+    """Call a function in a thread. A cancellation waits for it, because it uses descriptors that are closed next."""
+    running = asyncio.ensure_future(asyncio.to_thread(function))
+    try:
+        return await asyncio.shield(running)
+    finally:
+        await asyncio.wait([running])
 
 
 def _run_factory(namespace: int, kinds: Sequence[SocketKind]) -> list[int]:

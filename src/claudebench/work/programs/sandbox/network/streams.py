@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Awaitable, Callable
 
 BUFFER_BYTES = 131_072
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # for SO_LINGER
@@ -36,9 +36,20 @@ async def closing_stream(stream: ByteStream) -> AsyncIterator[None]:
         raise
 
 
-async def exchange(first: ByteStream, second: ByteStream) -> None:
-    """Copy in both directions until both have ended. Raises `OSError` as soon as a connection breaks."""
-    copies = [asyncio.create_task(_copy(first, second)), asyncio.create_task(_copy(second, first))]
+async def exchange(
+    first: ByteStream, second: ByteStream, before_reply: Callable[[], Awaitable[None]] | None = None
+) -> None:
+    """Copy in both directions until both have ended. Raises `OSError` as soon as a connection breaks.
+
+    `before_reply` can read from `second` before the copying from it begins.
+    """
+
+    async def copy_reply() -> None:
+        if before_reply:
+            await before_reply()
+        await _copy(second, first)
+
+    copies = [asyncio.create_task(_copy(first, second)), asyncio.create_task(copy_reply())]
     try:
         await asyncio.gather(*copies)
     finally:
