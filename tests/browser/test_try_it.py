@@ -52,7 +52,7 @@ async def test_a_change_is_tried_and_then_merged(browser: Browser, backlog: Samp
     async with open_page(browser, backlog, None) as page, running_review(work, "show", "--web", "t-1") as review:
         assert review.stdout
         await page.goto((await review.stdout.readuntil()).decode().strip())
-        await page.get_by_role("button", name="Try it").click()
+        await page.get_by_role("button", name="Try it").press("Enter")
         async with page.context.expect_page() as opened:
             await page.locator("#preview").get_by_role("link").click()
         tried = await opened.value
@@ -62,8 +62,9 @@ async def test_a_change_is_tried_and_then_merged(browser: Browser, backlog: Samp
         await page.bring_to_front()
         await expect(page.locator("#preview-log")).to_contain_text(HOSTILE_LOG)
         await check_layout(page)
-        await page.get_by_role("button", name="Stop the preview").click()
-        await page.get_by_role("button", name="Try it").click()
+        await page.set_viewport_size({"width": 1440, "height": 900})
+        await page.get_by_role("button", name="Stop the preview").press("Enter")
+        await page.get_by_role("button", name="Try it").press("Enter")
         await expect(page.locator("#preview")).to_contain_text("main with t-1 runs at")
         await page.locator("#approve").press("Enter")
         await page.get_by_role("button", name="Merge 1 approved").last.press("Enter")

@@ -108,7 +108,7 @@ async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:
     warning = "! Tests are removed, so the check covers less: tests/test_a.py (1)"
     assert f"1 file +0 -1\n       {warning}" in summary
     suggestions = summary.strip().split("\n  claudebench review ")[1:]
-    assert suggestions == ["--web", "-i", "--diff", "merge", 'reject ID "REASON"', "drop ID"]
+    assert suggestions == ["--web", "-i", "--diff", "try ID", "merge", 'reject ID "REASON"', "drop ID"]
     everything = (await morning.review("--diff")).out
     assert "ALL IS WELL" not in everything
     assert "ALL IS WELL" in (await morning.review("t-2")).out

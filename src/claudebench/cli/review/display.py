@@ -34,7 +34,7 @@ LINE_MAX = 400  # characters
 OUTPUT_LINES = 20  # shown from the end of the check output
 PASSED_OUTPUT_LINES = 3
 HEALTHY_HEADINGS = (ChangeStatus.LANDED, ChangeStatus.PULL_REQUEST, ChangeStatus.ELSEWHERE)
-REVIEW_COMMANDS = ("review --web", "review -i", "review --diff", "review merge")
+REVIEW_COMMANDS = ("review --web", "review -i", "review --diff", "review try ID", "review merge")
 KINDS_BY_SIGN = {sign: kind for kind, sign in SIGNS.items()}
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
 

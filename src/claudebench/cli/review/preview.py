@@ -11,7 +11,7 @@ import sys
 import termios
 import tty
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -189,6 +189,6 @@ def _relaying_terminal() -> Iterator[int]:
         yield terminal
 
 
-def _restore_mode(keyboard: int, mode: list[object]) -> None:
+def _restore_mode(keyboard: int, mode: list[Any]) -> None:
     with suppress(termios.error):  # the terminal may be gone
         termios.tcsetattr(keyboard, termios.TCSAFLUSH, mode)

@@ -36,7 +36,7 @@ def configure(backlog: Backlog, **settings: object) -> None:
     """Edit the repository's table in `projects.toml`, as its user can."""
     file = backlog.home / "config/claudebench/projects.toml"
     tables = tomlkit.parse(file.read_text())
-    tables[str(backlog.shop.resolve())].update(settings)  # type: ignore[union-attr]
+    tables[str(backlog.shop.resolve())].update(settings)
     file.write_text(tables.as_string())
 
 

@@ -217,7 +217,7 @@ def test_hostile_files_propose_nothing(tmp_path: Path) -> None:
     (top / "go.mod").symlink_to(outside / "go.mod")
     (top / "Cargo.toml").symlink_to("Cargo.toml")
 
-    assert propose(top) == ("", "", "")
+    assert propose(top) == ("", "", "", "")
 
 
 @pytest.mark.parametrize(("limit", "value"), [("BYTES", 1), ("ENTRIES", 1), ("LOOKUPS", 3)])
