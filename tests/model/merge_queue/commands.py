@@ -159,13 +159,13 @@ class CloneCommands:
     async def drop(self, work: ToyWork) -> None:
         """Drop the work, whatever that evicts."""
         series = await self._review()
-        preview = await decisions.preview_drop(self.client, series, _find_id(series, work.name))
+        preview = await decisions.foresee_drop(self.client, series, _find_id(series, work.name))
         await decisions.drop(cast("Client", DropWitness(self.client, work)), series, preview, "user")
 
     async def merge(self, names: Sequence[str]) -> None:
         """Merge the named work, or without names all."""
         series = await self._review()
-        preview = await decisions.preview_merge(self.client, series, [_find_id(series, name) for name in names])
+        preview = await decisions.foresee_merge(self.client, series, [_find_id(series, name) for name in names])
         try:
             result = await decisions.merge(series, preview.proposal)
         except MergeQueuePaused as error:

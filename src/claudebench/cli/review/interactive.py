@@ -204,11 +204,11 @@ class InteractiveReview:
         return True
 
     def _drop(self, change: ShownChange) -> bool:
-        preview = self._run(decisions.preview_drop(self._client, change.series, change.item.id))
-        output.print_rows([line] for line in results.warn_of_drop(preview))
+        forecast = self._run(decisions.foresee_drop(self._client, change.series, change.item.id))
+        output.print_rows([line] for line in results.warn_of_drop(forecast))
         if not click.confirm(f"Drop {change.item.id}?"):  # d is next to s on the keyboard
             return False
-        self._review.carry_out_drop(change.series, preview, change.digest)
+        self._review.carry_out_drop(change.series, forecast, change.digest)
         return True
 
     def _offer_merge(self) -> None:
@@ -217,12 +217,12 @@ class InteractiveReview:
         approved = [item.id for item in items if item.is_mergeable and item.approved_by]
         if not approved:
             return
-        preview = self._run(decisions.preview_merge(self._client, series, approved))
+        forecast = self._run(decisions.foresee_merge(self._client, series, approved))
         output.print_text("")
-        output.print_rows([line] for line in results.warn_of_merge(preview))
-        chosen = [change.name for change in preview.proposal.changes]
+        output.print_rows([line] for line in results.warn_of_merge(forecast))
+        chosen = [change.name for change in forecast.proposal.changes]
         if chosen and click.confirm(f"Merge {list_names(chosen)} into {series.repository.project.target}?"):
-            self._review.carry_out_merge(series, preview)
+            self._review.carry_out_merge(series, forecast)
         else:
             output.print_text("Your approvals are kept. To merge later, type: claudebench review merge")
 

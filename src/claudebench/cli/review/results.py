@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from claudebench.work.review.decisions import (
         AffectedChange,
         AffectedWork,
-        DropPreview,
-        MergePreview,
+        DropForecast,
+        MergeForecast,
         ReviewAllowance,
         ReviewDrop,
         ReviewMerge,
@@ -81,13 +81,13 @@ def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
         yield with_workspace(f"{rejection.obstacle} To continue, type: {rejection.next_step}")
 
 
-def warn_of_drop(preview: DropPreview) -> Iterator[str]:
+def warn_of_drop(forecast: DropForecast) -> Iterator[str]:
     """Yield what a drop would do to other work."""
-    pull_request = preview.pull_request
-    if pull_request and pull_request.number and pull_request.task_id == preview.change.name:
+    pull_request = forecast.pull_request
+    if pull_request and pull_request.number and pull_request.task_id == forecast.change.name:
         yield f"its pull request #{pull_request.number} would be closed"
-    yield from _describe_evictions(preview.evictions, is_preview=True, is_drop=True)
-    for task in preview.dependents:
+    yield from _describe_evictions(forecast.evictions, is_forecast=True, is_drop=True)
+    for task in forecast.dependents:
         yield f"{task.id} depends on it, and would wait for your decision: {shorten(task.text)}"
 
 
@@ -106,20 +106,20 @@ def describe_drop(drop: ReviewDrop) -> Iterator[str]:
         yield drop.problem
 
 
-def warn_of_merge(preview: MergePreview) -> Iterator[str]:
+def warn_of_merge(forecast: MergeForecast) -> Iterator[str]:
     """Yield the revisions that review has not shown, and what a merge would do to other changes."""
-    for change in preview.unshown:
+    for change in forecast.unshown:
         revision = f"revision {change.revision} of " if change.revision > 1 else ""
         origin = "" if change.record.task_id else ", which belongs to no task"
         yield f"review has not shown {revision}{change.name}{origin}: {shorten(change.commits[0].subject)}"
-    if preview.unshown:
+    if forecast.unshown:
         yield "to read the changes, type: claudebench review --diff"
-    for change in preview.proposal.changes:
+    for change in forecast.proposal.changes:
         if change.record.waiting_message:
             yield f"{change.name} would be merged without your new message, which `claudebench review --web` writes"
-    for omitted in list_affected(preview.proposal.left_out):
+    for omitted in list_affected(forecast.proposal.left_out):
         yield f"{omitted.id} would be left out: it {omitted.reason}"
-    yield from _describe_evictions(list_affected(preview.proposal.evictions), is_preview=True)
+    yield from _describe_evictions(list_affected(forecast.proposal.evictions), is_forecast=True)
 
 
 def describe_merge(merge: ReviewMerge) -> Iterator[str]:
@@ -147,18 +147,18 @@ def describe_merge(merge: ReviewMerge) -> Iterator[str]:
 
 
 def _describe_evictions(
-    evictions: list[AffectedChange], *, is_preview: bool = False, is_drop: bool = False
+    evictions: list[AffectedChange], *, is_forecast: bool = False, is_drop: bool = False
 ) -> Iterator[str]:
     for change in evictions:
         reason = change.reason
         if is_drop and change.conflicts:  # after a merge, the conflict can also be with the user's own commits
             reason = f"changes the same lines in {list_names(change.conflicts)}"
         if change.state is not ChangeState.EVICTED:
-            outcome = "would be set aside" if is_preview else "is set aside"
+            outcome = "would be set aside" if is_forecast else "is set aside"
         elif change.needs_answer:
-            outcome = "would wait for your decision" if is_preview else "waits for your decision"
+            outcome = "would wait for your decision" if is_forecast else "waits for your decision"
         elif change.conflicts:
-            outcome = "would go back to its agent" if is_preview else "goes back to its agent"
+            outcome = "would go back to its agent" if is_forecast else "goes back to its agent"
         else:
-            outcome = "would go back to the queue" if is_preview else "is back in the queue"
+            outcome = "would go back to the queue" if is_forecast else "is back in the queue"
         yield f"{change.id} {reason}, and {outcome}"

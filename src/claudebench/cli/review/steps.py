@@ -134,7 +134,7 @@ class TerminalReview:
             if not ask_for_approval(self.client, name):
                 raise Conflict("Nothing was allowed.")
             return
-        allowance = decisions.preview_allow(self.client, name)
+        allowance = decisions.read_allowance(self.client, name)
         if not yes:
             findings = [str(finding) for finding in allowance.findings]
             _confirm(findings, f"Let {allowance.id} land and be pushed with this?", "Nothing was allowed")
@@ -171,40 +171,42 @@ class TerminalReview:
     def drop(self, name: str, *, yes: bool) -> None:
         """Drop a change. Ask first if that affects other work."""
         series = self.read_series()
-        preview = self.run(decisions.preview_drop(self.client, series, name))
+        forecast = self.run(decisions.foresee_drop(self.client, series, name))
         if not yes:
-            _confirm(list(results.warn_of_drop(preview)), f"Drop {preview.change.name}?", "Nothing was dropped")
-        self.carry_out_drop(series, preview)
+            _confirm(list(results.warn_of_drop(forecast)), f"Drop {forecast.change.name}?", "Nothing was dropped")
+        self.carry_out_drop(series, forecast)
 
-    def carry_out_drop(self, series: ReviewedSeries, preview: decisions.DropPreview, digest: str | None = None) -> None:
+    def carry_out_drop(
+        self, series: ReviewedSeries, forecast: decisions.DropForecast, digest: str | None = None
+    ) -> None:
         with self._progress.waiting():
-            drop = self.run(decisions.drop(self.client, series, preview, current_user_name(), digest))
+            drop = self.run(decisions.drop(self.client, series, forecast, current_user_name(), digest))
         self._print(drop, results.describe_drop(drop))
 
     def merge(self, names: Sequence[str], *, yes: bool) -> None:
         """Merge changes. Ask first if review has not shown one of them, or if that affects other work."""
         series = self.read_series()
-        preview = self.run(decisions.preview_merge(self.client, series, names))
-        chosen = [change.name for change in preview.proposal.changes]
-        for name, warnings in preview.warnings.items():
+        forecast = self.run(decisions.foresee_merge(self.client, series, names))
+        chosen = [change.name for change in forecast.proposal.changes]
+        for name, warnings in forecast.warnings.items():
             for warning in warnings:
                 output.print_note(f"{name} ! {output.format_cell(warning)}")
-        if preview.unapproved:
-            output.print_note(f"only approved changes are merged, so this leaves out {list_names(preview.unapproved)}")
+        if forecast.unapproved:
+            output.print_note(f"only approved changes are merged, so this leaves out {list_names(forecast.unapproved)}")
         if chosen and not yes:
             question = f"Merge {list_names(chosen)} into {series.repository.project.target}?"
-            _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")
-        self.carry_out_merge(series, preview)
+            _confirm(list(results.warn_of_merge(forecast)), question, "Nothing was merged")
+        self.carry_out_merge(series, forecast)
         items = [] if chosen else overview.list_items(self.client, series)
         if any(item.is_for_pull_request for item in items):
             output.print_note("pull requests are merged on the forge; to list them, type: claudebench review")
         if elsewhere := [item.id for item in items if item.status is ChangeStatus.ELSEWHERE]:
             output.print_note(f"in another clone: {list_names(elsewhere)}; to see what to do, type: claudebench review")
 
-    def carry_out_merge(self, series: ReviewedSeries, preview: decisions.MergePreview) -> None:
+    def carry_out_merge(self, series: ReviewedSeries, forecast: decisions.MergeForecast) -> None:
         announce_sandbox(series.repository, self.client.url)
         with self._progress.waiting():
-            merge = self.run(decisions.merge(series, preview.proposal))
+            merge = self.run(decisions.merge(series, forecast.proposal))
         self._print(merge, results.describe_merge(merge))
 
     def read_series(self) -> ReviewedSeries:

@@ -1,6 +1,6 @@
 """The user's decisions about changes: allow, approve, reword, reject, drop and merge.
 
-A drop and a merge each have a preview, which takes no lock. The queue thus keeps running while the user reads it.
+A drop and a merge each have a forecast, which takes no lock. The queue thus keeps running while the user reads it.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class ReviewRejection(msgspec.Struct, rename="camel", kw_only=True):
     held_back: list[str]
 
 
-class DropPreview(NamedTuple):
+class DropForecast(NamedTuple):
     """What a drop would do to other work. With `only_closes`, the target has the change, and keeps it."""
 
     change: NamedChange
@@ -109,7 +109,7 @@ class ReviewDrop(msgspec.Struct, rename="camel", kw_only=True):
     problem: str = ""
 
 
-class MergePreview(NamedTuple):
+class MergeForecast(NamedTuple):
     """What a merge would do.
 
     Args:
@@ -163,7 +163,7 @@ async def has_unapproved_issue(client: Client, name: str) -> bool:
     return issue is not None and issue.has_unapproved_text
 
 
-def preview_allow(client: Client, name: str) -> ReviewAllowance:
+def read_allowance(client: Client, name: str) -> ReviewAllowance:
     """Return the findings that have stopped a change."""
     change = find_change(client, None, name)
     if not change.record or not change.record.findings:
@@ -177,7 +177,7 @@ def preview_allow(client: Client, name: str) -> ReviewAllowance:
 
 
 def allow(client: Client, allowance: ReviewAllowance) -> None:
-    """Allow the previewed findings. The server refuses if the change has others by now."""
+    """Allow the findings that the user has read. The server refuses if the change has others by now."""
     client.change.allow(allowance.id, fingerprints=[finding.fingerprint for finding in allowance.findings])
 
 
@@ -290,7 +290,7 @@ async def reject(
     return rejection
 
 
-async def preview_drop(client: Client, series: ReviewedSeries, name: str) -> DropPreview:
+async def foresee_drop(client: Client, series: ReviewedSeries, name: str) -> DropForecast:
     """Return what a drop would do, as far as that is known without a check."""
     change = find_change(client, series, name)
     record = change.record
@@ -302,28 +302,28 @@ async def preview_drop(client: Client, series: ReviewedSeries, name: str) -> Dro
     is_dropped = record.state is ChangeState.DROPPED
     only_closes = record.state is ChangeState.PROBABLY_MERGED or (is_dropped and record.merged_revision > 0)
     if only_closes or is_dropped:
-        return DropPreview(change, evictions=[], dependents=[], only_closes=only_closes)
+        return DropForecast(change, evictions=[], dependents=[], only_closes=only_closes)
     if is_pull_series(record.series):
-        return await _preview_pull_request_drop(client, change, record.series)
+        return await _foresee_pull_request_drop(client, change, record.series)
     evictions = await series.landing.foresee_drop(series.view, [change.id])
-    return DropPreview(change, list_affected(evictions), find_dependants(client, change.name).tasks, only_closes=False)
+    return DropForecast(change, list_affected(evictions), find_dependants(client, change.name).tasks, only_closes=False)
 
 
-async def _preview_pull_request_drop(client: Client, change: NamedChange, series_name: str) -> DropPreview:
+async def _foresee_pull_request_drop(client: Client, change: NamedChange, series_name: str) -> DropForecast:
     pull_request = await PullRequestRecords(as_async(client)).find(series_name)
     dependents = find_dependants(client, change.name).tasks
-    return DropPreview(change, evictions=[], dependents=dependents, only_closes=False, pull_request=pull_request)
+    return DropForecast(change, evictions=[], dependents=dependents, only_closes=False, pull_request=pull_request)
 
 
 async def drop(
-    client: Client, series: ReviewedSeries, preview: DropPreview, author: str, digest: str | None = None
+    client: Client, series: ReviewedSeries, forecast: DropForecast, author: str, digest: str | None = None
 ) -> ReviewDrop:
     """Save a change on its branch, record the drop, and rebuild the series. After a kill, this can be repeated."""
-    change = preview.change
+    change = forecast.change
     in_git = series.changes.get(change.id)
     if in_git:
         await series.landing.refs.keep_locally(in_git.saved_branch, in_git.commits[-1].id)
-        if preview.only_closes and in_git.record.is_in_series:
+        if forecast.only_closes and in_git.record.is_in_series:
             # The server must first record that it is probably merged, or the drop would cancel its task.
             await series.landing.rebuild()
     landed = _report_unrecorded(series, change)
@@ -333,9 +333,9 @@ async def drop(
     result = ReviewDrop(
         id=change.name,
         branch=record.saved_branch,
-        only_closed=preview.only_closes,
-        dependents=preview.dependents,
-        pull_request=preview.pull_request or msgspec.UNSET,
+        only_closed=forecast.only_closes,
+        dependents=forecast.dependents,
+        pull_request=forecast.pull_request or msgspec.UNSET,
     )
     if not result.branch and change.task:  # work that has not landed stays on its worktree's branch
         result.branch = read_item(change.task).branch
@@ -350,7 +350,7 @@ async def drop(
     return result
 
 
-async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[str]) -> MergePreview:
+async def foresee_merge(client: Client, series: ReviewedSeries, names: Sequence[str]) -> MergeForecast:
     """Return what a merge of the named changes would do.
 
     Without names, it takes the changes that the user has approved, or all if there is no approval.
@@ -368,7 +368,7 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
     unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
     unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
     warnings = {change.name: await _list_warnings(series, change) for change in proposal.changes}
-    return MergePreview(proposal, unshown, warnings, unapproved)
+    return MergeForecast(proposal, unshown, warnings, unapproved)
 
 
 async def choose_for_preview(client: Client, series: ReviewedSeries, names: Sequence[str]) -> PreviewSource:

@@ -236,11 +236,11 @@ async def test_the_terminal_merges_only_what_is_approved(shop: Shop) -> None:
     with Client(**shop.client.options()) as user:
         await decisions.approve(user, await read_reviewed_series(shop.repository, shop.landing), "t-2")
         series = await read_reviewed_series(shop.repository, shop.landing)
-        preview = await decisions.preview_merge(user, series, [])
+        preview = await decisions.foresee_merge(user, series, [])
     assert [change.name for change in preview.proposal.changes] == ["t-2"]
     assert (preview.unshown, preview.unapproved) == ([], ["t-1"])
     with Client(**shop.client.options() | {"token": ""}) as agent, pytest.raises(Unauthorized):
-        await decisions.preview_merge(agent, series, [])
+        await decisions.foresee_merge(agent, series, [])
 
 
 async def test_an_approval_survives_the_drop_of_a_changelog_heading(shop: Shop) -> None:

@@ -53,6 +53,19 @@ class Handler(BaseHTTPRequestHandler):
         self.reply(303 if self.headers["Origin"] == "http://localhost:8000" else 403)
 HTTPServer(("127.0.0.1", 8000), Handler).serve_forever()
 """
+ECHO_ORIGIN = """
+from wsgiref.simple_server import make_server
+def application(request, begin):
+    begin("200 OK", [])
+    return [request.get("HTTP_ORIGIN", "").encode()]
+make_server("127.0.0.1", 8000, application).serve_forever()
+"""
+
+
+async def _land_application(backlog: Backlog, code: str) -> None:
+    (backlog.home / "app.py").write_text(code)
+    await land(backlog, "cp ~/app.py .")
+    configure(backlog, run="python3 app.py", sandbox=True)
 
 
 async def _try(backlog: Backlog, *ids: str, script: str) -> tuple[int, str]:
@@ -140,15 +153,23 @@ async def test_previews_share_a_port_with_the_users_own_server(backlog: Backlog)
 @in_sandbox
 async def test_an_application_that_accepts_only_localhost_works(backlog: Backlog) -> None:
     """Its pages load, its forms pass the check of their origin, and its redirects stay in the preview."""
-    (backlog.shop / "app.py").write_text(ONLY_LOCALHOST)
-    git(backlog.shop, "add", "app.py")
-    git(backlog.shop, "commit", "-m", "Add the application")
-    await land(backlog, "touch a")
-    configure(backlog, run="python3 app.py", sandbox=True)
+    await _land_application(backlog, ONLY_LOCALHOST)
 
     async with running_review(backlog, "try", "--json") as process:
         url = (await read_page(process))["url"]
         assert await fetch(url, b"name=Ada", Origin=url) == "/done"
+
+
+@in_sandbox
+async def test_only_the_pages_own_websockets_come_from_localhost(backlog: Backlog) -> None:
+    """Other requests keep the preview's address, so that absolute links stay in it. Other sites keep theirs."""
+    await _land_application(backlog, ECHO_ORIGIN)
+
+    async with running_review(backlog, "try", "--json") as process:
+        url = (await read_page(process))["url"]
+        assert await fetch(url, Origin=url) == url
+        assert await fetch(url, Origin=url, Upgrade="websocket") == "http://localhost:8000"
+        assert await fetch(url, Origin="http://example.com", Upgrade="websocket") == "http://example.com"
 
 
 @with_and_without_sandbox

@@ -93,7 +93,7 @@ class PreviewRun:
     @asynccontextmanager
     async def _publishing(self, sandbox: Sandbox, program: PreviewProgram) -> AsyncIterator[Confinement]:
         async def report(refusal: NetworkRefusal) -> None:
-            self._on_output(f"[ClaudeBench: {refusal}]\n".encode())
+            self._add_note(str(refusal))
 
         with reserve_address(int(self._task_id.removeprefix("t-") or 0)) as address:
             del self._environment["PORT"]
@@ -101,7 +101,10 @@ class PreviewRun:
             access = await sandbox.prepare(self._environment, program.name.partition(" ")[0], can_move_refs=True)
             self._environment = dict(access.variables)
             async with sandbox.open(access, report) as confinement:
-                yield confinement._replace(publisher=PortPublisher(address, self._on_page))
+                yield confinement._replace(publisher=PortPublisher(address, self._on_page, self._add_note))
+
+    def _add_note(self, text: str) -> None:
+        self._on_output(f"[ClaudeBench: {text}]\n".encode())
 
     @asynccontextmanager
     async def _watching_ports(self) -> AsyncIterator[None]:

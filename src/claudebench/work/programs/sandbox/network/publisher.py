@@ -1,6 +1,10 @@
 """Publishes the ports on which a sandbox's programs listen, on a loopback address that nothing else uses.
 
 A browser sends a host's cookies to all of its ports. On `127.0.0.1`, a page would get the dashboard's.
+
+Development servers often trust only `localhost`, so two kinds of request are made to come from there: all requests to
+an application that refuses the address, as Django does, and each WebSocket handshake, as Next.js needs. Other requests
+stay as they are, because an application would otherwise write links to the user's own server.
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ SOCKETS_AT_ONCE = 32  # creating them takes a process
 FIRST_PAGE_WITHIN_S = 60  # a development server may compile it first
 SOCKET_TABLES = {"tcp6": socket.AF_INET6, "tcp": socket.AF_INET}  # of two listeners on a port, the later one is used
 STATUS_LINE = re.compile(rb"HTTP/1\.[01] (\d{3})")
+UPGRADE = b"\r\nupgrade:"
 REFUSED_HOST = {400, 403, 421}
 CONNECTION_ERRORS = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
 
@@ -57,18 +62,20 @@ def reserve_address(number: int) -> Iterator[str]:
 class PortPublisher:
     """Relays connections into one run of a sandbox. `on_page` receives the URL of each port that answers HTTP.
 
-    A port keeps its number, unless a program of this machine listens there on all addresses.
+    A port keeps its number, unless a program of this machine listens there on all addresses. `on_note`
+    receives a sentence for the application's log.
     """
 
-    def __init__(self, address: str, on_page: Callable[[str], None]) -> None:
+    def __init__(self, address: str, on_page: Callable[[str], None], on_note: Callable[[str], None]) -> None:
         self._address = address
         self._on_page = on_page
+        self._on_note = on_note
         self._inner_addresses: dict[int, str] = {}  # by port
         self._spare: dict[int, list[socket.socket]] = {socket.AF_INET: [], socket.AF_INET6: []}
         self._creating = asyncio.Lock()
         self._sockets = ExitStack()
         self._namespace = -1
-        self._needs_localhost: set[int] = set()  # the ports whose application refuses our address as its host name
+        self._refuses_address: dict[int, bool] = {}  # by port, for those that serve pages
 
     @asynccontextmanager
     async def serving(self, namespace: int, proc: int, gate: Gate) -> AsyncIterator[None]:
@@ -105,16 +112,18 @@ class PortPublisher:
         with closing(server):
             authority = f"{self._address}:{server.sockets[0].getsockname()[1]}"
             if await self._serves_pages(port, authority):
+                self._refuses_address.setdefault(port, False)
                 self._on_page(f"http://{authority}")
             await asyncio.get_running_loop().create_future()
 
     async def _serves_pages(self, port: int, authority: str) -> bool:
-        """Return whether a port answers HTTP, and note whether it accepts only `localhost`, as Django does."""
+        """Return whether a port answers HTTP, and record if it accepts only `localhost`."""
         try:
             async with asyncio.timeout(FIRST_PAGE_WITHIN_S):
                 status = await self._request_status(port, authority)
                 if status in REFUSED_HOST and await self._request_status(port, f"{LOCALHOST}:{port}") != status:
-                    self._needs_localhost.add(port)
+                    self._refuses_address[port] = True
+                    self._on_note(f"the application refuses {self._address}, so it now sees {LOCALHOST} instead")
         except TimeoutError:  # it is still compiling
             return True
         return status is not None
@@ -133,16 +142,21 @@ class PortPublisher:
             async with closing_stream(outer):
                 inner = await self._connect(port)
                 async with closing_stream(inner):
-                    if port in self._needs_localhost:
-                        await self._exchange_as_localhost(outer, inner, port)
+                    if port in self._refuses_address:
+                        await self._exchange_http(outer, inner, port)
                     else:
                         await exchange(outer, inner)
 
-    async def _exchange_as_localhost(self, outer: ByteStream, inner: ByteStream, port: int) -> None:
-        """Relay one HTTP request, with `localhost` in its headers and our address in the response's."""
+    async def _exchange_http(self, outer: ByteStream, inner: ByteStream, port: int) -> None:
+        """Relay a connection. If its first request needs that, put `localhost` in place of our address."""
+        head = await outer.reader.readuntil(HEAD_END)
+        if not self._refuses_address[port] and UPGRADE not in head.lower():
+            inner.writer.write(head)
+            await exchange(outer, inner)
+            return
         public = f"{self._address}:{outer.writer.get_extra_info('sockname')[1]}".encode()
         private = f"{LOCALHOST}:{port}".encode()
-        inner.writer.write(_rewrite_head(await outer.reader.readuntil(HEAD_END), public, private))
+        inner.writer.write(_rewrite_head(head, public, private))
 
         async def pass_on_head() -> None:
             outer.writer.write(_rewrite_head(await inner.reader.readuntil(HEAD_END), private, public))
@@ -171,7 +185,7 @@ def _rewrite_head(head: bytes, old: bytes, new: bytes) -> bytes:
     """Replace a host in an HTTP message's headers. The connection must end after it, or the next would be missed."""
     start_line, *fields = head.removesuffix(HEAD_END).split(b"\r\n")
     fields = [field.replace(old, new) for field in fields]
-    if not any(field.lower().startswith(b"upgrade:") for field in fields):
+    if UPGRADE not in head.lower():
         fields = [field for field in fields if not field.lower().startswith(b"connection:")]
         fields.append(b"Connection: close")
     return b"\r\n".join([start_line, *fields]) + HEAD_END
