@@ -604,7 +604,12 @@ def _decide_in_lower_case(line: str, script: ShellScript, context: _DecisionCont
 
 def _strictest_hit(hits: Iterable[Hit]) -> Hit | None:
     """Return the hit with the strictest action. Among equally strict hits, the most severe one wins."""
-    return max(hits, key=lambda hit: (STRICTNESS[hit.rule.action], -SEVERITIES.index(hit.rule.severity)), default=None)
+
+    def rank(hit: Hit) -> tuple[int, bool, int]:
+        # Watch mode enforces the denial of a run, so no other denial may hide it.
+        return STRICTNESS[hit.rule.action], hit.rule.id == START_RUN, -SEVERITIES.index(hit.rule.severity)
+
+    return max(hits, key=rank, default=None)
 
 
 def _decision_of(hit: Hit, warnings: tuple[str, ...] = (), line: str = "", language: Language = "bash") -> Decision:

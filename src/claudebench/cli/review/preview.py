@@ -113,6 +113,8 @@ class TerminalPreview:
             elif self._is_attached:  # the terminal is in raw mode
                 os.write(sys.stdout.fileno(), f"\r\n{source.subject} is at {url}\r\n".encode(errors="replace"))
             else:
+                if self._project.sandbox:
+                    output.print_note("The application's own addresses can lead to your own server. Open this one:")
                 output.print_text(f"{url} · Ctrl-C ends it")
             sys.stdout.flush()
 
@@ -143,7 +145,8 @@ class TerminalPreview:
         if not edits:
             return
         output.print_note(str(edits))
-        if self._dialogue.is_interactive and not self._dialogue.confirm("Keep that branch?", default=True):
+        may_ask = self._dialogue.is_interactive and edits.branch
+        if may_ask and not self._dialogue.confirm("Keep that branch?", default=True):
             self._review.run(self._repository.git.run("update-ref", "-d", f"refs/heads/{edits.branch}"))
 
     def _save_run_command(self) -> None:
@@ -163,7 +166,7 @@ def _relaying_terminal() -> Iterator[int]:
     """Yield a pseudo-terminal that is connected to the user's. With that one itself, a program could type into it."""
     loop = asyncio.get_running_loop()
     keyboard = sys.stdin.fileno()
-    screen = sys.stdout.fileno()
+    typed = bytearray()
     with ExitStack() as stack:
         controller, terminal = os.openpty()
         stack.callback(os.close, controller)
@@ -173,18 +176,31 @@ def _relaying_terminal() -> Iterator[int]:
         def copy_size() -> None:
             termios.tcsetwinsize(controller, termios.tcgetwinsize(keyboard))
 
-        def copy(source: int, target: int) -> None:
+        def show_output() -> None:
             with suppress(OSError):
-                os.write(target, os.read(source, CHUNK_BYTES))
+                sys.stdout.buffer.write(os.read(controller, CHUNK_BYTES))
+                sys.stdout.flush()
+
+        def read_keys() -> None:
+            with suppress(OSError):
+                typed.extend(os.read(keyboard, CHUNK_BYTES))
+            loop.add_writer(controller, pass_keys)
+
+        def pass_keys() -> None:
+            with suppress(BlockingIOError):  # a long paste does not fit at once
+                del typed[: os.write(controller, typed)]
+            if not typed:
+                loop.remove_writer(controller)
 
         copy_size()
         loop.add_signal_handler(signal.SIGWINCH, copy_size)
         stack.callback(loop.remove_signal_handler, signal.SIGWINCH)
         stack.callback(_restore_mode, keyboard, termios.tcgetattr(keyboard))
         tty.setraw(keyboard)
-        stack.callback(copy, controller, screen)  # the program's last output
-        for source, target in ((keyboard, controller), (controller, screen)):
-            loop.add_reader(source, copy, source, target)
+        stack.callback(show_output)  # what the program has written last
+        stack.callback(loop.remove_writer, controller)
+        for source, read in ((keyboard, read_keys), (controller, show_output)):
+            loop.add_reader(source, read)
             stack.callback(loop.remove_reader, source)
         yield terminal
 

@@ -8,9 +8,11 @@ from textwrap import shorten
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.workspace import shorten_workspaces, without_hash
+from claudebench.base.settings import load
 from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
+from claudebench.work.runner.background_runs import list_runs
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -113,9 +115,12 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
         if not session.guarded and not has_question:
             alarming_rows.append(len(rows))
         rows.append(_session_row(session, names[session.workspace], has_question=has_question))
-    # Suggest a next step if no agent is running, none has a task, or one is not guarded.
+    # Unless a background run takes the tasks, suggest a next step if no agent is running,
+    # none has a task, or one is not guarded.
     hints: list[str] = []
-    if not sessions:
+    if runs := [run for run in list_runs(load().data_dir) if not run.has_ended]:
+        hints += [run.describe() for run in runs]
+    elif not sessions:
         hints += OPEN_AGENT if _read_open_tasks(client) else FIRST_STEPS
     elif not any(session.task for session in sessions):
         hints += TASKS_WAIT if _read_open_tasks(client) else NO_TASKS

@@ -34,9 +34,10 @@ class PreviewStatus(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=
     subject: Annotated[PreviewText, Meta(description="What it contains, such as `main with t-2`")] = ""
     command: Annotated[PreviewText, Meta(description="The name of the run command")] = ""
     urls: Annotated[list[PageUrl], Meta(max_length=PAGES_MAX, description="Its pages, on the executor's machine")] = []
+    is_outdated: Annotated[bool, Meta(description="Whether a merge would now give other files")] = False
     log: Annotated[str, Meta(max_length=LOG_BYTES_MAX, description="The end of its output")] = ""
     problem: Annotated[PreviewText, Meta(description="Why it has ended, unless the user has stopped it")] = ""
-    edits_branch: Annotated[PreviewText, Meta(description="The branch with the files that were changed in it")] = ""
+    edits: Annotated[PreviewText, Meta(description="A sentence that names its edits, and where they are")] = ""
 
 
 class PreviewWish(msgspec.Struct, frozen=True):

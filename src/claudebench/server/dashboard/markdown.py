@@ -31,7 +31,7 @@ PARSE_CPU_S_MAX = 0.25
 TEXTS_CACHED = 500  # an open page is requested again after every event
 # Without `entity` and `escape`, each character stands for itself.
 RULES = ("backticks", "blockquote", "emphasis", "fence", "heading", "hr", "image", "link", "list", "newline", "table")
-WORD = re.compile(r"[^\W\d_]+")
+WORD = re.compile(r"[^\W_]+")
 # Only ASCII, and no `user@`, with which an address could look like another one.
 ADDRESS = re.compile(
     r"""(
@@ -114,8 +114,8 @@ def _write_token(token: Token) -> str:
             return f"<code>{escape(token.content)}</code>"
         case "fence":
             return f'<pre><span class="language">{escape(token.info)}</span>{escape(token.content)}</pre>'
-        case "ordered_list_open":
-            return f'<ol start="{int(token.attrs.get("start", 1))}">'
+        case "list_item_open" if token.info:  # a browser would count, and so change the numbers
+            return f'<li value="{escape(token.info)}">'
         case "em_open" | "em_close" | "strong_open" | "strong_close" if "_" in token.markup:
             return token.markup  # more often a name such as `__init__.py` than emphasis
     return REPLACED_TAGS.get(token.type) or (f"</{token.tag}>" if token.nesting < 0 else f"<{token.tag}>")

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 HEARTBEAT_S = 2.5
 LEASE_MS = 8_000  # how long the dashboard still counts on a killed executor
 LEAVE_WITHIN_S = 1.0
-PREVIEW_REQUESTED = "change.preview_requested"
+PREVIEW_EVENT_TYPES = ("change.preview_requested", "change.rejected", "change.evicted")
 EVENT_TYPES = ("change.merge_requested", "change.reword_requested", "change.dropped", "change.landed")
 FAILURES = (ClaudeBenchError, GitError, MergeQueuePaused, OSError)
 
@@ -119,13 +119,12 @@ class DecisionExecutor:
     async def follow_events(self) -> None:
         """Make a pass due after each decision."""
         while True:
-            stream = self._client.events(*EVENT_TYPES, PREVIEW_REQUESTED, after=self._lease.position)
+            stream = self._client.events(*EVENT_TYPES, *PREVIEW_EVENT_TYPES, after=self._lease.position)
             with suppress(ClaudeBenchError):
                 async with aclosing(stream):
                     async for event in stream:
-                        if event.type == PREVIEW_REQUESTED:
-                            self._wake_previews()
-                        elif await self._needs_pass(event.type, event.payload["id"]):
+                        self._wake_previews()
+                        if event.type in EVENT_TYPES and await self._needs_pass(event.type, event.payload["id"]):
                             self._wake()
             await asyncio.sleep(HEARTBEAT_S)
             self._needs_retry = True  # the next stream starts after any events that this one has missed

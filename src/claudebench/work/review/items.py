@@ -30,7 +30,7 @@ from claudebench.work.commit_message import NEXT_MESSAGE, default_message, read_
 from claudebench.work.forge.issues.records import find_issues
 from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import LANDED, LEFT_TO_DO, TaskResult, read_metadata, read_result
+from claudebench.work.model import LANDED, LEFT_TO_DO, NAMES_SHOWN, TaskResult, read_metadata, read_result
 from claudebench.work.review.diff.parser import parse_diff
 from claudebench.work.review.status import (
     UNFINISHED,
@@ -321,7 +321,11 @@ def _add_task(item: ReviewItem, task: Task, delivery: TaskDelivery) -> None:
     item.task_status = task.status
     item.detail = _describe_task(task, item.status)
     item.may_have_issue = ISSUE_LABEL in (task.labels or ()) or bool(task.parent_id or task.question)
-    if worktree := read_metadata(task).worktree:
+    metadata = read_metadata(task)
+    item.notes += [
+        f"its agent did not get the image {image}" for image in (metadata.missing_images or [])[:NAMES_SHOWN]
+    ]
+    if worktree := metadata.worktree:
         item.worktree = worktree.path
         item.branch = worktree.branch
     if delivery is TaskDelivery.MERGE_QUEUE:

@@ -202,7 +202,7 @@ async def test_no_preview_outlives_its_owner(backlog: Backlog, *, sandbox: bool)
     _, output = await _try(backlog, script="true")
 
     [branch] = list_remains(backlog)
-    assert "the edits of page in a preview are saved on the branch" in output
+    assert "edits of page are saved on the branch" in output
     assert git(backlog.shop, "show", f"{branch}:page") == "edited"
 
 
@@ -226,6 +226,39 @@ async def test_a_shell_has_a_terminal_and_its_edits_need_an_answer(backlog: Back
         await terminal.process.wait()
         assert terminal.settings == settings
 
+    assert not list_remains(backlog)
+
+
+async def test_saved_edits_replace_nothing(backlog: Backlog) -> None:
+    """The user's later commits on such a branch stay, and a nested repository keeps its folder."""
+    await land(backlog, "touch a")
+    await _try(backlog, script="echo generated > notes")
+    await _try(backlog, script="echo generated > notes")
+    [branch] = list_remains(backlog)
+    own_commit = git(backlog.shop, "commit-tree", "-p", branch, "-m", "Continue", "main^{tree}")
+    git(backlog.shop, "update-ref", branch, own_commit)
+
+    await _try(backlog, script="echo generated > notes")
+    await _try(backlog, script="git init -q library; echo mine > library/code")
+
+    assert git(backlog.shop, "rev-parse", branch) == own_commit
+    assert len(list_remains(backlog)) == 3
+    assert [file.read_text() for file in backlog.home.glob("shop.worktrees/try-edits-*/library/code")] == ["mine\n"]
+
+
+@with_and_without_sandbox
+async def test_a_preview_ends_with_its_supervisor(backlog: Backlog, *, sandbox: bool) -> None:
+    """That includes a process in a session of its own."""
+    await land(backlog, "touch a")
+    configure(backlog, run=f"setsid sleep 1000 & {SERVE}", sandbox=sandbox)
+
+    async with running_review(backlog, "try", "--json") as process:
+        await read_page(process)
+        family = psutil.Process(process.pid).children(recursive=True)
+        next(child for child in family if "supervisor.py" in " ".join(child.cmdline())).kill()
+        await process.wait()
+
+    await eventually(lambda: has_ended(family))
     assert not list_remains(backlog)
 
 
@@ -282,6 +315,20 @@ async def test_a_requested_preview_runs_once_until_it_is_no_longer_wanted(backlo
         assert not list_remains(backlog)
 
 
+async def test_a_requested_preview_is_marked_when_a_merge_would_differ(backlog: Backlog) -> None:
+    """That happens when the user sends back a change that it builds on."""
+    await backlog.add("touch base")
+    await backlog.add("touch wanted", dependsOn=["t-1"])
+    await land(backlog)
+    configure(backlog, run=SERVE)
+    await _request(backlog, "t-2")
+
+    async with running_review(backlog, "show", "--web"):
+        assert "isOutdated" not in await _wait_for(backlog, "t-2", "urls")
+        await backlog.reject("t-1")
+        await _wait_for(backlog, "t-2", "isOutdated")
+
+
 async def test_a_requested_preview_shows_why_it_has_ended(backlog: Backlog) -> None:
     """That can be a missing or failing run command, or a killed executor, after which the next one cleans up."""
     await land(backlog, "touch a")
@@ -292,7 +339,7 @@ async def test_a_requested_preview_shows_why_it_has_ended(backlog: Backlog) -> N
         configure(backlog, run="echo no database; exit 3")
         await _request(backlog, "t-1")
         status = await _wait_for(backlog, "t-1", "problem")
-        assert status["problem"].endswith("exit code 3")
+        assert status["problem"].endswith("exited with 3")
         assert status["log"] == "no database\n"
         configure(backlog, run=SERVE)
         await _request(backlog, "t-1")
@@ -316,7 +363,7 @@ async def test_only_the_user_requests_previews_and_only_a_few(backlog: Backlog) 
         await backlog.decide("change.request_preview", "t-2", digest=digest)
     for number in range(1, 5):
         await _request(backlog, f"t-{number}")
-    with pytest.raises(LimitReached):
+    with pytest.raises(LimitReached, match="t-4"):
         await _request(backlog, "t-5")
     await _request(backlog, "t-1", wanted=False)
     await _request(backlog, "t-5")

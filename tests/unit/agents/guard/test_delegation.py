@@ -45,6 +45,8 @@ def test_the_question_about_a_run_has_the_whole_line_and_the_folder(line: str) -
     "line",
     [
         "claudebench work",
+        "claudebench worker --agent claude",
+        f"claudebench logs; {START}",
         "claudebench work --agents 3 --detach",
         "claudebench work --budget none",
         "claudebench work --budget $AMOUNT",

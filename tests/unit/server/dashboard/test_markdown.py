@@ -12,11 +12,11 @@ from claudebench.server.dashboard.markdown import CHARACTERS_MAX, render_markdow
 
 def test_usual_markdown_is_formatted() -> None:
     """A heading is only bold, and a name keeps its underscores."""
-    html = render_markdown("# Plan\n3. **Read** __init__.py\n4. `<b>`")
+    html = render_markdown("# Plan\n3. **Read** __init__.py\n7. `<b>`")
 
     assert html == (
-        '<div class="markdown"><p><strong>Plan</strong></p><ol start="3">'
-        "<li> <strong>Read</strong> __init__.py </li><li> <code>&lt;b&gt;</code> </li></ol></div>"
+        '<div class="markdown"><p><strong>Plan</strong></p><ol>'
+        '<li value="3"> <strong>Read</strong> __init__.py </li><li value="7"> <code>&lt;b&gt;</code> </li></ol></div>'
     )
 
 
@@ -48,7 +48,7 @@ def test_invisible_characters_are_shown() -> None:
     "text",
     [
         '[a](https://a.example "hidden")',
-        "| a |\n|---|\n| b | hidden |",
+        "| a |\n|---|\n| b | 5000 |",
         "> " * 50 + "hidden",
         "*a* " * (CHARACTERS_MAX // 4 + 1),
         "|a" * 60 + "|\n" + "|-" * 60 + "|\n" + "b\n" * 60,

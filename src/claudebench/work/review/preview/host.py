@@ -20,13 +20,14 @@ from claudebench.client.records.preview import (
 )
 from claudebench.client.typed_calls import with_timeout
 from claudebench.client.worker.job import to_utf8
-from claudebench.errors import ClaudeBenchError, SettingsError
+from claudebench.errors import ClaudeBenchError, Conflict, SettingsError
 from claudebench.work.git.command import GitError
 from claudebench.work.git.failures import explain_failure
+from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import fit, keep_last_words
 from claudebench.work.progress import ProgressEvent, ProgressKind
 from claudebench.work.review.preview.program import PreviewProgram, PreviewRun
-from claudebench.work.review.preview.source import build_merge
+from claudebench.work.review.preview.source import PreviewSource, build_merge
 from claudebench.work.review.preview.worktree import SavedEdits, delete_abandoned, open_worktree
 from claudebench.work.review.repository import read_reviewed_series
 from claudebench.work.worktrees.check import SetupFailed
@@ -54,7 +55,9 @@ class HostedPreview:
         self._status = PreviewStatus(state=PreviewState.PREPARING)
         self._output = PlainOutput(2 * LOG_BYTES_MAX)  # a secret that is cut first is not recognised
         self._is_stopping = False
-        self.task = asyncio.create_task(self._run_or_explain(change_id))
+        self._change_id = change_id
+        self._tree = ""
+        self.task = asyncio.create_task(self._run_or_explain())
 
     @property
     def status(self) -> PreviewStatus:
@@ -69,6 +72,16 @@ class HostedPreview:
             problem=fit(to_utf8(mask(self._status.problem)), TEXT_MAX),
         )
 
+    async def compare_with_merge(self) -> None:
+        """Record whether a merge would now give other files, as after a commit on the target or a revised base."""
+        if not self._tree or self._is_stopping:
+            return
+        try:
+            source = await self._build_source()
+            self._status.is_outdated = await self._repository.replayer.tree_of(source.commit) != self._tree
+        except (Conflict, MergeQueuePaused, GitError, OSError):
+            self._status.is_outdated = True
+
     def stop(self, problem: str = "") -> None:
         """Begin to end it. Further calls do nothing, because they would interrupt the saving of its edits."""
         if not self._is_stopping and not self.task.done():
@@ -76,9 +89,9 @@ class HostedPreview:
             self._status.problem = problem
             self.task.cancel()
 
-    async def _run_or_explain(self, change_id: str) -> None:
+    async def _run_or_explain(self) -> None:
         try:
-            await self._run(change_id)
+            await self._run()
         except ClaudeBenchError as error:
             self._status.problem = error.message
         except SetupFailed as error:
@@ -88,10 +101,11 @@ class HostedPreview:
         finally:
             self._output.finish()
 
-    async def _run(self, change_id: str) -> None:
+    async def _run(self) -> None:
         program = self._read_run_command()
         await self._repository.screener.load_values()
-        source = await build_merge(await read_reviewed_series(self._repository, self._landing), [change_id])
+        source = await self._build_source()
+        self._tree = await self._repository.replayer.tree_of(source.commit)
         self._status.subject = fit(to_utf8(source.subject), TEXT_MAX)
         self._status.command = fit(program.name, TEXT_MAX)
         worktrees = self._repository.worktrees
@@ -99,7 +113,10 @@ class HostedPreview:
             self._status.state = PreviewState.RUNNING
             code = await PreviewRun(worktree, source.task_id, self._add_output, self._status.urls.append).run(program)
             self._is_stopping = True
-            self._status.problem = f"`{program.name}` has ended with the exit code {code}"
+            self._status.problem = f"`{program.name}` exited with {code}"
+
+    async def _build_source(self) -> PreviewSource:
+        return await build_merge(await read_reviewed_series(self._repository, self._landing), [self._change_id])
 
     def _read_run_command(self) -> PreviewProgram:
         """Read it again, because the user can have chosen or edited it since this process started."""
@@ -113,7 +130,7 @@ class HostedPreview:
         self._output.add(output)
 
     def _note_edits(self, edits: SavedEdits) -> None:
-        self._status.edits_branch = edits.branch
+        self._status.edits = fit(to_utf8(str(edits)), TEXT_MAX)
 
 
 class PreviewHost:
@@ -132,7 +149,7 @@ class PreviewHost:
         self._is_due = asyncio.Event()
 
     def wake(self, *, takes_more: bool) -> None:
-        """Look for new requests. Only the clone that would merge a change `takes_more`."""
+        """Look for new requests and outdated previews. Only the clone that would merge a change `takes_more`."""
         self._takes_more = takes_more
         self._is_due.set()
 
@@ -144,8 +161,12 @@ class PreviewHost:
             while True:
                 if not self._previews:
                     await self._is_due.wait()
+                has_news = self._is_due.is_set()
                 self._is_due.clear()
                 try:
+                    if has_news:
+                        for preview in self._previews.values():
+                            await preview.compare_with_merge()
                     await self._synchronise()
                 except ClaudeBenchError:
                     self._is_due.set()

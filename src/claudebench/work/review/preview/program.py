@@ -98,7 +98,7 @@ class PreviewRun:
         with reserve_address(int(self._task_id.removeprefix("t-") or 0)) as address:
             del self._environment["PORT"]
             self._environment["PREVIEW_HOST"] = address
-            access = await sandbox.prepare(self._environment, program.name.partition(" ")[0], can_move_refs=True)
+            access = await sandbox.prepare(self._environment, program.name.partition(" ")[0])
             self._environment = dict(access.variables)
             async with sandbox.open(access, report) as confinement:
                 yield confinement._replace(publisher=PortPublisher(address, self._on_page, self._add_note))
@@ -124,6 +124,15 @@ class PreviewRun:
         finally:
             watching.cancel()
             await asyncio.wait([watching])
+            await asyncio.to_thread(_kill_strays, self._environment["WORKTREE_ID"])
+
+
+def _kill_strays(worktree_id: str) -> None:
+    """Kill the processes that have left their group, if the supervisor could not because it was killed itself."""
+    for process in psutil.process_iter(["environ"]):
+        if (process.info["environ"] or {}).get("WORKTREE_ID") == worktree_id:
+            with suppress(psutil.Error):
+                process.kill()
 
 
 def _list_ports(worktree_id: str) -> set[int]:

@@ -11,16 +11,21 @@ local WAITS_FOR_EXECUTOR_MS = 600000
 -- Makes room for one more preview, or returns an error.
 local function make_room(member)
   local previews = list_previews()
-  local own_count = 0
+  local own_names = {}
   local oldest = nil
   for _, p in ipairs(previews) do
-    if is_live(p) and p.member == member and is_wanted(p) then own_count = own_count + 1 end
+    if is_live(p) and p.member == member and is_wanted(p) then
+      own_names[#own_names + 1] = name_change(load_change(p.id))
+    end
     if not oldest or p.until_ms < oldest.until_ms then oldest = p end
   end
   local is_full = #previews >= PREVIEWS_MAX
-  if own_count >= LIVE_PER_USER_MAX or (is_full and is_live(oldest)) then
-    return refuse(LIMIT, 'too many previews are running; stop one first',
-      'reason', 'previews', 'limit', is_full and PREVIEWS_MAX or LIVE_PER_USER_MAX)
+  if #own_names >= LIVE_PER_USER_MAX then
+    return refuse(LIMIT, 'you already have previews of ' .. table.concat(own_names, ', ') .. '; stop one first',
+      'reason', 'previews', 'limit', LIVE_PER_USER_MAX)
+  end
+  if is_full and is_live(oldest) then
+    return refuse(LIMIT, 'too many previews are running; try again later', 'reason', 'previews', 'limit', PREVIEWS_MAX)
   end
   if is_full then redis.call('HDEL', k_previews, preview_field(oldest.member, oldest.id)) end
 end

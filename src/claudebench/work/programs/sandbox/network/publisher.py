@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 ADDRESS_PART_MAX = 254
 PORTS_MAX = 32
+CONNECTIONS_MAX = 128  # each takes two of the worker's files, and an application need not ever close one
 LISTENERS_READ_MAX = 1_000
 LOOK_EVERY_S = 0.2
 SOCKETS_AT_ONCE = 32  # creating them takes a process
@@ -75,6 +76,7 @@ class PortPublisher:
         self._creating = asyncio.Lock()
         self._sockets = ExitStack()
         self._namespace = -1
+        self._relays: set[asyncio.Task[None]] = set()
         self._refuses_address: dict[int, bool] = {}  # by port, for those that serve pages
 
     @asynccontextmanager
@@ -102,7 +104,12 @@ class PortPublisher:
 
     async def _publish(self, port: int, tasks: asyncio.TaskGroup) -> None:
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            tasks.create_task(self._relay(ByteStream(reader, writer), port))
+            if len(self._relays) >= CONNECTIONS_MAX:
+                writer.transport.abort()
+                return
+            relay = tasks.create_task(self._relay(ByteStream(reader, writer), port))
+            self._relays.add(relay)
+            relay.add_done_callback(self._relays.discard)
 
         listen = partial(asyncio.start_server, accept, self._address, limit=BUFFER_BYTES)
         try:
