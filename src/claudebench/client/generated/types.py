@@ -1526,7 +1526,7 @@ class RelayedAnswer(ApiType, kw_only=True):
     """The task that has its answer."""
 
     id: str
-    hint: str = "The task continues when a worker takes it."
+    hint: str
 
 
 class ReleasedLeases(ApiType, kw_only=True):

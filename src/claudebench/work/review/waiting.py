@@ -26,7 +26,7 @@ class ChangeTitle(msgspec.Struct, frozen=True):
     title: str
 
 
-class ChangeGroup(msgspec.Struct, rename="camel", frozen=True):
+class ChangeGroup(msgspec.Struct, rename="camel", frozen=True, omit_defaults=True):
     """One user's open changes with one status. `member` is '' for the server's owner, and `oldest` has up to four."""
 
     workspace: str

@@ -349,7 +349,7 @@ async def test_an_agent_starts_only_what_the_user_has_confirmed(own_shop: Backgr
         assert (refused.code, own_shop.settings.read_text()) == (2, settings)
         return refused.err
 
-    assert "type this in a terminal: claudebench work --detach" in await refuse(*allowed)
+    assert "has not confirmed" in await refuse(*allowed)
     await confirm_commands(own_shop)
     assert "needs a budget" in await refuse("work", "--detach")
     assert "may pass only" in await refuse(*allowed, "--check", "")

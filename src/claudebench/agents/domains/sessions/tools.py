@@ -93,9 +93,10 @@ ADDED_HINTS = {
     Takers.RUNNING: "A running worker gives them to its agents, so do not do them yourself. list_tasks shows progress.",
     Takers.PAUSED: "A worker would take them, but it is paused. The user finds the reason with `claudebench status`.",
     Takers.NONE: (
-        "No worker is running. If the user wants other agents to do them, run exactly `claudebench work --agents N "
-        "--budget 5M --detach` in your shell, with the user's number of agents and budget in tokens, and do not do "
-        "them yourself. The user is asked to approve that command. If they are for you, call next_task with id {}."
+        "No worker is running. If the user wants other agents to do them, run `claudebench work --agents N --budget 5M "
+        "--detach` alone in your shell, and do not do them yourself. Use the user's number of agents, and their budget "
+        "in tokens if they have named one. The user is asked to approve that command, and `claudebench work --stop` "
+        "ends the run. If the tasks are for you, call next_task with id {}."
     ),
 }
 ANSWER_HINT = "Show the user the questions, and pass on their answers with answer_task."

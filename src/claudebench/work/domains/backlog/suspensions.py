@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 ASK = LuaScript(__package__, "ask")
 ANSWER = LuaScript(__package__, "answer")
+ANSWERED_HINT = "The task continues when a worker takes it."
 SCRIPTS = (ASK, ANSWER)
 
 
@@ -76,7 +77,7 @@ class RelayedAnswer(msgspec.Struct):
     """The task that has its answer."""
 
     id: str
-    hint: str = "The task continues when a worker takes it."
+    hint: str
 
     def __str__(self) -> str:
         return f"{self.id} is answered. {self.hint}"
@@ -121,7 +122,7 @@ async def answer_task(
         )
     approved = model.TaskAnswerRequest(id=request.id, text=masked(request.text))
     context.record_change(await store.answer(context.origin(), approved, f"{session} (approved)", is_relayed=True))
-    return RelayedAnswer(request.id)
+    return RelayedAnswer(request.id, ANSWERED_HINT)
 
 
 @handler("task.split", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
@@ -154,7 +155,7 @@ EXAMPLES = {
             Example(
                 "after the hook has shown the answer to the user",
                 _RELAYED,
-                {"id": "t-1", "hint": "The task continues when a worker takes it."},
+                {"id": "t-1", "hint": ANSWERED_HINT},
                 given=(*CLAIMED, ("task.ask", _ASK), ("hook.pre_tool", _SHOWN)),
                 instance="claude-1",
             ),

@@ -68,10 +68,7 @@ if TYPE_CHECKING:
 ASK = "ask"
 """The value of `--check` with which the user chooses the commands again."""
 CHOOSE_AGAIN = f"To choose again, type: claudebench work --check {ASK}"
-NOT_CONFIRMED = (
-    "the user has not confirmed this project's setup and check; "
-    "ask them to type this in a terminal: claudebench work --detach"
-)
+NOT_CONFIRMED = "the user has not confirmed this project's setup and check; ask them to type this command in a terminal"
 
 
 class RemoteTarget(NamedTuple):

@@ -126,6 +126,7 @@ TYPED = {
     "change.reject": "review reject",
     "change.approve": "review merge",
     "change.request_merge": "review merge",
+    "change.request_preview": "review try",
     "change.reword": "review reword",
     "change.drop": "review drop",
     "change.allow": "review allow",
@@ -162,7 +163,8 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
     ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a human
     is_for_workers = command.name.startswith("change.") and command.right == "work"  # agents have this right too
     is_for_workers |= command.name in {"agent.begin_run", "agent.track_instructions", "hook.take_instructions"}
-    assert called == ("deny" if command.needs_person or is_for_workers else "ask" if ends_session else "allow")
+    is_denied = command.needs_person or is_for_workers or command.name == "session.answer_task"  # only as a tool
+    assert called == ("deny" if is_denied else "ask" if ends_session else "allow")
     if command.needs_person:
         assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"
         assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == "deny"
