@@ -82,7 +82,8 @@ async def _delete(worktree: Worktree, on_edits: Callable[[SavedEdits], None]) ->
 
 async def _save_edits(worktree: Worktree) -> SavedEdits | None:
     files = worktree.files
-    if files.is_intact and (nested := await _list_changed_repositories(files)):  # no commit can hold their files
+    nested = await _list_changed_repositories(files) if files.is_intact else []
+    if nested:  # no commit can hold their files
         await trim(files)
         folder = files.path.rename(files.path.with_name(f"{PREFIX}edits-{secrets.token_hex(4)}"))
         erase(folder / ".git")
