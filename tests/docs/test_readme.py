@@ -58,16 +58,17 @@ async def test_the_first_five_minutes(tmp_path: Path) -> None:
 
 
 async def test_the_steering_commands(tmp_path: Path) -> None:
-    """The table's commands correct, reject, merge and drop changes, and choose a model."""
+    """The table's commands correct, try, reject, merge and drop changes, choose a model, and start a background run."""
     commands = re.findall(r"`(claudebench [^`]*)`", STEERING)
-    comment, reject, merge, drop, _web, work, _pull_requests = commands
+    comment, try_, reject, merge, drop, _web, work, detach, _pull_requests = commands
     work += " --until-empty --check true"
     tasks = [f"claudebench task create '{text}'" for text in ("Fix the race", "Add a licence", "Explain in README.md")]
     repository = "git init -q shop; cd shop; git commit -q --allow-empty -m Begin"
     script = {**SCRIPT, "Fix the race": [[write("race", "fixed"), "Fixed."]]}
     script["Add a licence"] = [*SCRIPT["Add a licence"], [write("test_licence", "MIT"), "Tested."]]
     async with start_newcomer(tmp_path / "ada", script) as ada:
-        lines = (repository, "claudebench init", *tasks, comment, work, reject, work, f"{merge} --yes", f"{drop} --yes")
+        decisions = (f"{try_} -- git cat-file -e HEAD:LICENSE", reject, work, f"{merge} --yes", f"{drop} --yes")
+        lines = (repository, "claudebench init", *tasks, comment, work, *decisions, detach, "claudebench work --stop")
         code, printed = await ada.type("\n".join(lines), tmp_path / "ada")
 
     assert code == 0, printed

@@ -8,11 +8,9 @@ from textwrap import shorten
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.base.machine.workspace import shorten_workspaces, without_hash
-from claudebench.base.settings import load
 from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
-from claudebench.work.runner.background_runs import list_runs
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -118,8 +116,8 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
     # Unless a background run takes the tasks, suggest a next step if no agent is running,
     # none has a task, or one is not guarded.
     hints: list[str] = []
-    if runs := [run for run in list_runs(load().data_dir) if not run.has_ended]:
-        hints += [run.describe() for run in runs]
+    if runs := _describe_background_runs():
+        hints += runs
     elif not sessions:
         hints += OPEN_AGENT if _read_open_tasks(client) else FIRST_STEPS
     elif not any(session.task for session in sessions):
@@ -128,6 +126,13 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
         hints += UNGUARDED
     columns = ("session", "workspace", "task", "activity")
     return ScreenPage(columns, rows, hints, _describe_deadlocks(sessions), alarming_rows=alarming_rows)
+
+
+def _describe_background_runs() -> list[str]:
+    from claudebench.base.settings import load
+    from claudebench.work.runner.background_runs import list_runs
+
+    return [run.describe() for run in list_runs(load().data_dir) if not run.has_ended]
 
 
 def _describe_deadlocks(sessions: Iterable[SessionInfo]) -> list[str]:
