@@ -1,4 +1,4 @@
-"""`--repair`, `--sandbox` and a takeover, together with `--pull-requests` on Gitea."""
+"""`--repair`, `--sandbox`, a takeover and a preview, together with `--pull-requests` on Gitea."""
 
 from __future__ import annotations
 
@@ -60,6 +60,19 @@ async def test_the_user_resolves_a_conflict_in_a_takeover(backlog: Backlog, host
     assert "It is pushed" in result.err
     assert hosted.read("list", hosted.pulls()[0]["head"]["ref"]).split() == ["both"]
     assert "landed" not in git(backlog.shop, "for-each-ref")
+
+
+async def test_a_pull_request_can_be_tried(backlog: Backlog) -> None:
+    """Its preview has its own change, and not that of another pull request."""
+    await backlog.add("touch first")
+    await backlog.add("touch second")
+    assert await backlog.work("--pull-requests") == 0
+
+    words = ("review", "try", "t-2", *backlog.address, "--", "sh", "-c", "test -e second && test ! -e first")
+    result = await run_command(backlog.shop, *words, environment=backlog.variables)
+
+    assert result.code == 0, result
+    assert "the pull request of t-2" in result.err
 
 
 @pytest.mark.needs("bwrap")
