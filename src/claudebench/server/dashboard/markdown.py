@@ -35,7 +35,7 @@ WORD = re.compile(r"[^\W_]+")
 # Only ASCII, and no `user@`, with which an address could look like another one.
 ADDRESS = re.compile(
     r"""(
-      \bhttps?://[a-z0-9-]++(?:\.[a-z0-9-]++)*+(?::[0-9]++)?+
+      \bhttps?://(?>[a-z0-9-]+(?:\.[a-z0-9-]+)*(?::[0-9]+)?)  # Python 3.11.2 gets possessive groups wrong
       (?: [/?\#](?:[\w/?\#%&=+~@$*.,:;!-]*[\w/\#=-])? | (?=[.,:;!]?(?:[\s)>"']|$)) )
     )""",
     re.ASCII | re.VERBOSE,
