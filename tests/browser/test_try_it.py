@@ -35,7 +35,9 @@ ATTACK = """async ([server, path, body]) => {
 
 async def _attack_dashboard(tried: Page, server_url: str, work: Backlog) -> None:
     """Let the tried page use the browser's sign-in in each way that it has."""
-    assert "cookie" not in await (await tried.reload()).request.all_headers()  # type: ignore[union-attr]
+    response = await tried.reload()
+    assert response
+    assert "cookie" not in await response.request.all_headers()
     assert await tried.evaluate("[window.opener, document.referrer]") == [None, ""]
     approval = json.dumps({"id": "t-1", "digest": (await work.change("t-1"))["digest"]})
     path = f"/w/{work.address[-1]}/change/approve"
