@@ -89,7 +89,7 @@ class ImageLender:
         return "\n".join("\n- ".join([heading, *map(str, items)]) for heading, items in sections if items)
 
     async def _list_images(self) -> list[NamedImage]:
-        """Return the images of the instructions, newest first, then those of the task and of its parent."""
+        """Return the images of the instructions, newest first. The task's images and its parent's follow."""
         task = self._task
         # With a pull request, instructions also come from the forge.
         is_personal = (task.member or "") == self._member and not is_pull_series(self._attempt.change.series)
