@@ -18,6 +18,7 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack, suppress
+from contextvars import copy_context
 from functools import partial
 from math import inf
 from multiprocessing import Pipe
@@ -288,7 +289,7 @@ def run_jobs(pipe: Connection, worker_pid: int) -> None:
                 _enter_process(find_function(*address), stack)
             is_first = False
             pipe.send_bytes(b"")  # from now on, the end of this process uses an attempt of the task
-            job.send(*_run_job(job, address))
+            job.send(*copy_context().run(_run_job, job, address))
 
 
 def _enter_process(function: Any, stack: ExitStack) -> None:

@@ -21,9 +21,10 @@ from claudebench.base.secrets.secret_names import MASK, names_secret
 from claudebench.client.command_group import CallOptions
 from claudebench.client.generated.types import TaskRetryPolicy
 from claudebench.client.worker.around import KEEP_UNDEFINED_NAMES
+from claudebench.client.worker.exits import run_in_event_loop
 from claudebench.client.worker.job import FailTask, Job, ReleaseTask, create_local_job, current_job
 from claudebench.client.worker.outcome import log
-from claudebench.client.worker.threads import is_importing, run_in_event_loop, run_in_thread
+from claudebench.client.worker.threads import is_importing, run_in_thread
 from claudebench.client.worker.values import ValueType, find_dropped_field
 
 if TYPE_CHECKING:

@@ -17,8 +17,10 @@ from threading import Lock, Thread
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
+from claudebench.client.worker.exits import to_ordinary_error
+
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Callable
     from types import FrameType
 
 CALLERS = ("threading", "claudebench.client.worker")  # modules whose frames are omitted at the start of a stack
@@ -34,14 +36,6 @@ def is_importing() -> bool:
 
 class JobCancelled(BaseException):
     """Raised in a plain function whose result is no longer wanted. Catch it to clean up, and raise it again."""
-
-
-async def run_in_event_loop(function: Callable[[], Awaitable[Any]]) -> Any:
-    """Await an async function. `SystemExit` and `KeyboardInterrupt` become errors that do not end the event loop."""
-    try:
-        return await function()
-    except (SystemExit, KeyboardInterrupt) as error:
-        raise _exited(error) from error
 
 
 async def run_in_thread(function: Callable[[], Any], interrupt: Callable[[], None] | None = None) -> Any:
@@ -64,8 +58,7 @@ async def run_in_thread(function: Callable[[], Any], interrupt: Callable[[], Non
         await thread.has_ended
         raise
     if isinstance(thread.error, SystemExit | KeyboardInterrupt):
-        # Convert these, because they would end the whole event loop and not only this function.
-        raise _exited(thread.error) from thread.error
+        raise to_ordinary_error(thread.error) from thread.error
     if thread.error:
         raise thread.error
     return thread.result
@@ -92,11 +85,6 @@ def _is_caller_frame(position: tuple[FrameType, int]) -> bool:
     frame, _ = position
     module: str = frame.f_globals.get("__name__", "")
     return module.startswith(CALLERS)
-
-
-def _exited(error: SystemExit | KeyboardInterrupt) -> RuntimeError:
-    """Return an exception that ends only the function, and not the event loop."""
-    return RuntimeError(f"the function raised {error!r}")
 
 
 class FunctionThread(Thread):

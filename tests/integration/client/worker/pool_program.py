@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import multiprocessing
 import os
 import subprocess
 import sys
 import time
+from contextvars import ContextVar
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
@@ -19,6 +21,7 @@ if TYPE_CHECKING:
 FOLDER = Path.cwd()
 worker = Worker("tester", concurrency=2, max_tasks_per_process=2, max_memory_per_process_mb=200)
 leaked: list[bytes] = []
+tenant = ContextVar("tenant", default="nobody")
 if (FOLDER / "broken").exists():
     sys.exit(3)
 
@@ -33,6 +36,7 @@ def note(name: str, pid: int = 0) -> int:
 def in_each_process() -> Iterator[None]:
     """Note the start and the end."""
     note("opened")
+    tenant.set("operator")
     yield
     note("closed")
 
@@ -94,6 +98,25 @@ def terminate_child(_job: Job) -> int | None:
     child.terminate()
     child.join()
     return child.exitcode
+
+
+@worker.task(process=True)
+def switch_tenant(_job: Job, name: str) -> tuple[str, int]:
+    """Set a context variable, and return its earlier value and the pid."""
+    earlier = tenant.get()
+    tenant.set(name)
+    return earlier, os.getpid()
+
+
+@worker.task()
+async def exit_in_subtask(_job: Job) -> None:
+    """Call `sys.exit` in the subtask of a subtask, and cancel another one before it has begun."""
+
+    async def convert() -> None:
+        sys.exit(2)
+
+    asyncio.create_task(convert()).cancel()
+    await asyncio.gather(asyncio.wait_for(asyncio.create_task(convert()), 30))
 
 
 @worker.task()

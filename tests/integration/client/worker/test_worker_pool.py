@@ -136,3 +136,18 @@ async def test_a_wrong_declaration_fails_where_it_is_written() -> None:
         Worker().around_process(lambda: None)
     with pytest.raises(ValueError, match="at least 1"):
         Worker(max_tasks_per_process=0)
+
+
+async def test_a_context_variable_ends_with_its_task(worker: PoolWorker) -> None:
+    """The next task in the same process starts with the value that `around_process` has set."""
+    _, pid = await worker.result("switch_tenant", name="acme")
+
+    assert await worker.result("switch_tenant", name="other") == ["operator", pid]
+
+
+async def test_an_exit_in_a_subtask_fails_only_its_task(worker: PoolWorker) -> None:
+    """`sys.exit` in an asyncio task of a function uses an attempt, and the worker continues."""
+    task = await worker.ended(await worker.enqueue("exit_in_subtask"))
+
+    assert (task["status"], task["error"]) == ("failed", "RuntimeError: the function raised SystemExit(2)")
+    assert await worker.result("leak")
