@@ -26,7 +26,7 @@ import structlog
 from claudebench.base.machine.build import was_replaced
 from claudebench.base.secrets.redaction import OWN_TOKENS
 from claudebench.core.domains.audit.writer import append_rows
-from claudebench.core.helper_process import HelperProcess, read_request, write_reply
+from claudebench.core.offload_process import OffloadProcess, read_request, write_reply
 from claudebench.core.record.batch import EventBatch, write_batch
 from claudebench.core.record.database import Database
 from claudebench.core.record.rows import parse_entry
@@ -82,7 +82,7 @@ async def _measure_load(projector: Projector, sleep: Sleep) -> float:
 async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
     """Start the second process, and let it write the batches until the load falls or the process fails."""
     quiet_checks = 0
-    process = HelperProcess("-c", PROGRAM)
+    process = OffloadProcess("-c", PROGRAM)
     await process.start()
 
     async def write(workspace: str, start: str, raw_entries: list[Any]) -> bool:
@@ -107,7 +107,7 @@ async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
         await asyncio.sleep(RESTART_AFTER_S)
 
 
-async def _request(process: HelperProcess, request: object) -> Any:
+async def _request(process: OffloadProcess, request: object) -> Any:
     """Send a request to the process and return its reply. Without a reply in time, kill the process and return None."""
     with suppress(OSError, EOFError):  # a timeout is an OSError
         process.send(pickle.dumps(request))

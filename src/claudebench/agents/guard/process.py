@@ -34,7 +34,7 @@ from claudebench.agents.guard.rules.rule_layers import builtin_rules
 from claudebench.agents.guard.rules.rule_loader import CACHED_SETS_MAX
 from claudebench.agents.guard.rules.rule_set import RuleSet
 from claudebench.base.machine.build import was_replaced
-from claudebench.core.helper_process import HelperProcess, read_request, write_reply
+from claudebench.core.offload_process import OffloadProcess, read_request, write_reply
 from claudebench.errors import SettingsError
 
 DECISION_CPU_S = 2.0
@@ -110,7 +110,7 @@ class GuardProcess:
         self._on_error = on_error
         self._jobs_by_session: dict[str, deque[_Job]] = {}  # in serving order; no queue is empty
         self._has_jobs = asyncio.Event()
-        self._process = HelperProcess("-m", "claudebench.agents.guard.process", *own_directories)
+        self._process = OffloadProcess("-m", "claudebench.agents.guard.process", *own_directories)
         self._thread_handler: _RequestHandler | None = None  # replaces the process after an update
 
     @property

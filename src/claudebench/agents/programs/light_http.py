@@ -83,9 +83,7 @@ def post(
         headers = {**headers, "Authorization": f"Bearer {_read_token(token_file)}"}
     if scheme == "https":
         return _post_encrypted(host, f"/{path}", body, headers, timeout_s, token_file=token_file, begin_wait=begin_wait)
-    lines = [f"POST /{path} HTTP/1.1", f"Host: {host}", f"Content-Length: {len(body)}"]
-    usual_headers = {"Connection": "keep-alive" if kept else "close", "Content-Type": "application/json"}
-    lines += [f"{name}: {value}" for name, value in {**usual_headers, **headers}.items()]
+    request = _format_request(host, path, body, {"Connection": "keep-alive" if kept else "close", **headers})
     reused = kept.take() if kept else None
     try:
         connection = reused or _connect(host)
@@ -97,15 +95,8 @@ def post(
         connection.settimeout(timeout_s)
         if not reused:
             _check_server_user(connection, host, until_s, has_token=bool(token_file))
-        connection.sendall("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
-        # The watchdog pings the server from another thread, and aborts the read if a ping fails.
-        with _PingWatchdog(connection, lambda: _ping(host)) as watchdog:
-            begin_wait(watchdog.end)
-            if _is_silent(connection, QUICK_RESPONSE_S):
-                watchdog.start()
-            elif reused and not connection.recv(1, MSG_PEEK):  # as after a reset, a hook is then sent again
-                raise ConnectionResetError("the server has closed the kept connection")
-            head, reply = _read_response(connection, until_s)
+        connection.sendall(request)
+        head, reply = _wait_for_response(connection, host, until_s, begin_wait, is_reused=bool(reused))
         is_reusable = b"\r\nconnection: close" not in head.lower()
         return int(head[9:12]), reply  # after `HTTP/1.1 `
     finally:
@@ -113,6 +104,30 @@ def post(
             kept.put(connection)
         else:
             connection.close()
+
+
+def _format_request(host: str, path: str, body: bytes, headers: Mapping[str, str]) -> bytes:
+    lines = [f"POST /{path} HTTP/1.1", f"Host: {host}", f"Content-Length: {len(body)}"]
+    lines += [f"{name}: {value}" for name, value in {"Content-Type": "application/json", **headers}.items()]
+    return "\r\n".join([*lines, "", ""]).encode("latin-1") + body
+
+
+def _wait_for_response(
+    connection: socket,
+    host: str,
+    until_s: float,
+    begin_wait: Callable[[Callable[[], None]], object],
+    *,
+    is_reused: bool,
+) -> tuple[bytes, bytes]:
+    """Return a response's head and body. Another thread pings a silent server, and aborts the read if that fails."""
+    with _PingWatchdog(connection, lambda: _ping(host)) as watchdog:
+        begin_wait(watchdog.end)
+        if _is_silent(connection, QUICK_RESPONSE_S):
+            watchdog.start()
+        elif is_reused and not connection.recv(1, MSG_PEEK):  # as after a reset, a hook is then sent again
+            raise ConnectionResetError("the server has closed the kept connection")
+        return _read_response(connection, until_s)
 
 
 class KeptConnections:

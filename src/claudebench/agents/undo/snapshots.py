@@ -21,7 +21,7 @@ import structlog
 from claudebench.agents.undo.gaps import MissCause, UndoGaps
 from claudebench.agents.undo.model import GAPS_REPORT, LOSS_REPORT, WAIT_S, CallSnapshot
 from claudebench.base.machine.repository import find_repository
-from claudebench.core.helper_process import HelperProcess
+from claudebench.core.offload_process import OffloadProcess
 from claudebench.errors import ClaudeBenchError, Unavailable
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class Snapshots:
         self._unanswered: dict[int, tuple[bytes, asyncio.Future[Any]]] = {}  # request id -> (message, reply)
         self._request_ids = count(1)
         self._has_work = asyncio.Event()
-        self._process = HelperProcess("-m", "claudebench.agents.undo.process")
+        self._process = OffloadProcess("-m", "claudebench.agents.undo.process")
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_active = False  # whether `run` is running
 

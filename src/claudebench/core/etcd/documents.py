@@ -63,6 +63,34 @@ class _ChangeResult(NamedTuple):
     head: DocumentHead | None
 
 
+class _ChangeKeys(NamedTuple):
+    """The keys in etcd that one change can write."""
+
+    head: str
+    document: str
+    summary: str
+    reply: str
+
+    @classmethod
+    def of(cls, workspace: str, key: str, head_key: str, idempotency_key: str) -> _ChangeKeys:
+        kind, _, name = key.partition("/")
+        return cls(
+            head=head_key,
+            document=f"documents/{workspace}/{key}",
+            summary=f"summaries/{kind}/{workspace}/{name}",
+            reply=f"replies/{workspace}/{idempotency_key}/",
+        )
+
+
+class _ChangeValues(NamedTuple):
+    """The values for `_ChangeKeys`. `reply` is None if a repeated request needs none."""
+
+    head: DocumentHead
+    document: Any
+    summary: Any
+    reply: Any
+
+
 class _SharedLease(NamedTuple):
     """An etcd lease that new keys can use until `usable_until_s`."""
 
@@ -179,13 +207,11 @@ class Documents:
         is_lease: bool,
     ) -> _ChangeResult | None:
         """Make one attempt at `change`: read, decide, and commit. Return None if another server was faster."""
-        etcd = self.etcd
         workspace = origin.workspace
-        kind, _, name = key.partition("/")
+        kind = key.partition("/")[0]
         idempotency_key, fingerprint = origin.idempotency or ("", b"")
-        document_key = f"documents/{workspace}/{key}"
-        reply_key = f"replies/{workspace}/{idempotency_key}/"
-        head_entry, document_entry, reply_entry = await self._read_keys(head_key, document_key, reply_key)
+        keys = _ChangeKeys.of(workspace, key, head_key, idempotency_key)
+        head_entry, document_entry, reply_entry = await self._read_keys(keys.head, keys.document, keys.reply)
         head = convert(head_entry.value, DocumentHead) if head_entry else DocumentHead()
         # Read the time after the document. With an earlier time, its lease would look as if the clock had gone back.
         # `appended` is the last revision whose events are in the log. A new revision must be above `floor`.
@@ -213,25 +239,32 @@ class Documents:
             await self._check_document_limit(workspace, kind)
 
         new_head = DocumentHead(revision, lost, origin.actor, origin.meta.decode(), _flatten_events(events))
-        summary = summarise(document) if summarise and document else None
-        value = {"document": document, "revision": revision} if document else document
+        values = _ChangeValues(
+            head=new_head,
+            document={"document": document, "revision": revision} if document else document,
+            summary=summarise(document) if summarise and document else None,
+            reply={"fingerprint": fingerprint, "reply": reply} if idempotency_key and events else None,
+        )
+        is_committed = await self._commit(keys, values, head_entry.revision if head_entry else 0, keep_s)
+        result = _ChangeResult(reply, new_head if events else None)
+        return result if is_committed else None
+
+    async def _commit(self, keys: _ChangeKeys, values: _ChangeValues, head_revision: int, keep_s: int) -> bool:
+        """Write a change in one transaction. Return False if the head has moved, or the reply exists already."""
+        etcd = self.etcd
         try:
-            lease = await self._lease(keep_s) if document and not summary else NO_LEASE
+            lease = await self._lease(keep_s) if values.document and not values.summary else NO_LEASE
             writes = [
-                etcd.put(head_key, new_head),
-                etcd.put(document_key, value, lease),
-                etcd.put(f"summaries/{kind}/{workspace}/{name}", summary),
+                etcd.put(keys.head, values.head),
+                etcd.put(keys.document, values.document, lease),
+                etcd.put(keys.summary, values.summary),
             ]
-            if idempotency_key and events:
-                reply_lease = await self._lease(REPLY_KEPT_S)
-                writes.append(etcd.put(reply_key, {"fingerprint": fingerprint, "reply": reply}, reply_lease))
-            expected_revisions = {head_key: head_entry.revision if head_entry else 0, reply_key: 0}
-            is_committed = await etcd.commit(expected_revisions, *writes)
+            if values.reply:
+                writes.append(etcd.put(keys.reply, values.reply, await self._lease(REPLY_KEPT_S)))
+            return await etcd.commit({keys.head: head_revision, keys.reply: 0}, *writes)
         except ClaudeBenchError:
             self._leases.clear()  # a restored etcd does not have them
             raise
-        result = _ChangeResult(reply, new_head if events else None)
-        return result if is_committed else None
 
     async def _read_keys(self, *keys: str) -> Sequence[EtcdValue | None]:
         """Read keys at one revision. The entry of a missing key is None."""

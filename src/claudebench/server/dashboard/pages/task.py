@@ -322,54 +322,66 @@ async def read_task(page: PageRequest) -> PageContent:
     client_task = as_client_task(task)
     item = read_item(client_task, record)
     await add_forge_records(page.reader(workspace), [item])
-    all_attempts = read_attempts(events)
-    attempts = all_attempts[-ATTEMPTS_SHOWN:]
-    # The agents that attempted the task, the latest first and each only once.
-    agents = list(dict.fromkeys(attempt.agent for attempt in reversed(attempts) if attempt.agent))[:SESSIONS_READ]
-    sessions = await _read_sessions(page, workspace, agents)
-    holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
     is_open = task.status in {"pending", "in_progress"}
     why = await page.read(explanation_commands.why, TaskIdRequest(id=id_), workspace) if is_open else None
-    saved = await read_saved_calls(page, workspace, id_) if attempts else None
-    session = sessions.get(agents[0]) if agents else None
-    program = read_metadata(client_task).agent or (str(item.change.author) if item.change else "")
-    agent, _, chosen_model = (session.session.agent if session else program).partition(":")
-    used_models = [row.group["model"] for row in usage.rows if row.requests and row.group["model"]]
     user = "You" if (task.member or "") == page.identity.member else task.member or "The owner"
     history = list(describe_events(events, user))
+    row = TaskRow(workspace, task, item)
     values = {
         "user": user,
         "submitters": _find_submitters(events),
-        "agent": agent,
-        "model": ", ".join(used_models) or chosen_model,
         "usage": usage.total,
         "obstacle": describe_obstacle(record) if record else "",
         "dependants": await _read_dependants(page, workspace, id_) if item.is_mergeable else None,
-        "row": TaskRow(workspace, task, item),
+        "row": row,
         "task": task,
         "item": item,
         "created_ms": unix_ms(task.created_at),
         "why": why,
         "needs_worker": needs_worker(why),
-        "holder": holder.session if holder else None,
         "path": read_path(events),
+        "history": history[:EVENTS_SHOWN],
+        "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
+        "missing_images": read_metadata(client_task).missing_images,
+        "conversation": await _read_conversation(page, workspace, task, history),
+        "result": describe_json(task.result) if task.result else "",
+    }
+    used_models = [used.group["model"] for used in usage.rows if used.requests and used.group["model"]]
+    values |= await _read_attempt_values(page, row, read_attempts(events), used_models)
+    return PageContent("task.html", id_, values)
+
+
+async def _read_attempt_values(
+    page: PageRequest, row: TaskRow, all_attempts: Sequence[Attempt], used_models: Sequence[str]
+) -> dict[str, Any]:
+    """Return the template's values about the task's attempts, their agents, and the files that these have changed."""
+    task = as_client_task(row.task)
+    change = row.item.change if row.item else None
+    attempts = all_attempts[-ATTEMPTS_SHOWN:]
+    # The agents that attempted the task, the latest first and each only once.
+    agents = list(dict.fromkeys(attempt.agent for attempt in reversed(attempts) if attempt.agent))[:SESSIONS_READ]
+    sessions = await _read_sessions(page, row.workspace, agents)
+    holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
+    saved = await read_saved_calls(page, row.workspace, task.id) if attempts else None
+    session = sessions.get(agents[0]) if agents else None
+    program = read_metadata(task).agent or (str(change.author) if change else "")
+    agent, _, chosen_model = (session.session.agent if session else program).partition(":")
+    values: dict[str, Any] = {
+        "agent": agent,
+        "model": ", ".join(used_models) or chosen_model,
+        "holder": holder.session if holder else None,
         "attempts": attempts,
         "first_attempt": len(all_attempts) - len(attempts) + 1,
         "spans": _read_spans(page, attempts, holder),
-        "history": history[:EVENTS_SHOWN],
-        "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
-        "files": _collect_files(client_task, item.change, saved, _find_files(page, attempts, sessions)),
-        "missing_images": read_metadata(client_task).missing_images,
+        "files": _collect_files(task, change, saved, _find_files(page, attempts, sessions)),
         "saved": saved,
-        "conversation": await _read_conversation(page, workspace, task, history),
-        "result": describe_json(task.result) if task.result else "",
     }
     if attempts:
         # The time axis spans all shown attempts, up to now if the last one is still running.
         begin_ms = attempts[0].begin_ms
         end_ms = attempts[-1].end_ms or page.now_ms
         values["axis"] = (begin_ms, max(end_ms, begin_ms + AXIS_MIN_MS))
-    return PageContent("task.html", id_, values)
+    return values
 
 
 async def _read_task(page: PageRequest, workspace: str, id_: str) -> Task:

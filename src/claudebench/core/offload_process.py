@@ -1,8 +1,8 @@
 """A Python process that takes work off the server, where a thread would share the interpreter lock.
 
 Requests go to its standard input, and replies come from its standard output. Each message follows its length in four
-bytes, which is also the format of `multiprocessing.connection`. A helper must exit when its input is closed, so that it
-does not outlive a killed server.
+bytes, which is also the format of `multiprocessing.connection`. The process must exit when its input is closed, so that
+it does not outlive a killed server.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from contextlib import suppress
 LENGTH_BYTES = 4
 
 
-class HelperProcess:
-    """The server's side of a helper. After the process has ended, `start` starts a new one."""
+class OffloadProcess:
+    """The server's side of the process. After the process has ended, `start` starts a new one."""
 
     def __init__(self, *arguments: str) -> None:
-        """Describe a helper by the arguments of Python, such as `-m` and a module."""
+        """Describe the process by the arguments of Python, such as `-m` and a module."""
         self._arguments = arguments
         self._process: Process | None = None
         self._was_killed = False
@@ -93,13 +93,13 @@ class HelperProcess:
 
 
 def read_request() -> bytes:
-    """In a helper, return the next message, or nothing if the server has ended."""
+    """In the process, return the next message, or nothing if the server has ended."""
     stream = sys.stdin.buffer
     return stream.read(int.from_bytes(stream.read(LENGTH_BYTES)))
 
 
 def write_reply(message: bytes) -> None:
-    """In a helper, send a message to the server."""
+    """In the process, send a message to the server."""
     sys.stdout.buffer.write(_with_length(message))
     sys.stdout.buffer.flush()
 
