@@ -13,10 +13,10 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  test:
-    name: Python ${{ matrix.python }} on ${{ matrix.os }}
+  first-tier:
+    name: First tier, Python ${{ matrix.python }} on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 60
+    timeout-minutes: 20
     permissions:
       contents: read
     strategy:
@@ -32,21 +32,57 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: ${{ matrix.python }}
-      - name: Install the programs with APT
-        if: runner.os == 'Linux'
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes bubblewrap libfaketime lsof lua-check postgresql redis-server redis-tools
-          sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0  # or the sandbox's tests are skipped
-      - name: Install the programs with Homebrew
-        if: runner.os == 'macOS'
-        run: brew install bash postgresql@18 redis
       - name: Test
         env:
           TMPDIR: /tmp # the path of a socket has at most 104 bytes on macOS
         run: |
           ulimit -n 10240
-          .ci/run
+          scripts/test
+
+  second-tier:
+    name: Second tier
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    # As root on Debian, scripts/test installs what it needs. The tests mount file systems and create namespaces.
+    container:
+      image: node:22-bookworm # zizmor: ignore[unpinned-images] the job has no secret and publishes nothing
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Test
+        run: |
+          git config --system --add safe.directory "$PWD"
+          scripts/test --rest
+
+  client:
+    name: Claude Code
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+    container:
+      image: node:22-bookworm # zizmor: ignore[unpinned-images] the job has no secret and publishes nothing
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: astral-sh/setup-uv@20cfd1bf945f4377ade1205e4dbc17946fc9a30d # v10.0.1
+        with:
+          version: "0.13.15"
+          enable-cache: false
+      - name: Install a second version of Python
+        run: UV_PYTHON_BIN_DIR=/usr/local/bin uv python install 3.13
+      - name: Let the real client do tasks, with a scripted model
+        run: |
+          git config --system --add safe.directory "$PWD"
+          scripts/test -m clients -k "claude-code and (test_derived_check or test_honest_outcomes or test_guard)"
 
   containers:
     name: Containers
