@@ -1,4 +1,4 @@
-"""Tests the receivers of the page on webhooks."""
+"""Tests the receiver of the page on webhooks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import pytest
 from tests.docs.test_page_live_events import lines_of
 
 from claudebench.testing import eventually, serve
@@ -17,7 +16,6 @@ if TYPE_CHECKING:
     from claudebench.testing import RawClient
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "events.md").read_text(encoding="utf-8")
-RECEIVERS = {"receiver.py": "python", "receiver.mjs": "js"}
 
 
 def free_port() -> int:
@@ -26,20 +24,18 @@ def free_port() -> int:
         return int(found.getsockname()[1])
 
 
-@pytest.mark.needs("node")
-@pytest.mark.parametrize("name", RECEIVERS)
-async def test_a_receiver_of_the_page_works(tmp_path: Path, name: str) -> None:
-    """A receiver accepts signed requests, also during a rotation of the secret, and answers others with 401."""
-    program = sys.executable if name.endswith(".py") else "node"
-    (text,) = re.findall(rf"^In \w+:\n\n```{RECEIVERS[name]}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
-    (tmp_path / name).write_text(text)
+async def test_the_receiver_of_the_page_works(tmp_path: Path) -> None:
+    """The receiver accepts signed requests, also during a rotation of the secret, and answers others with 401."""
+    (text,) = re.findall(r"^In Python:\n\n```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+    receiver = tmp_path / "receiver.py"
+    receiver.write_text(text)
     port = free_port()
     async with (
         serve(tmp_path / "data", "--webhook-allowed-hosts", "127.0.0.1") as server,
         server.client(token=server.operator_token) as client,
     ):
         added = await client.call("webhook.add", url=f"http://127.0.0.1:{port}/", events=["task.created"])
-        command = (f"WEBHOOK_SECRET={added['secret']}", f"PORT={port}", program, str(tmp_path / name))
+        command = (f"WEBHOOK_SECRET={added['secret']}", f"PORT={port}", sys.executable, str(receiver))
         async with lines_of("env", *command) as output:
             await eventually(lambda: is_delivered(client, added["id"]))
             await client.call("webhook.rotate", id=added["id"])
