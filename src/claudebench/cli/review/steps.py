@@ -25,7 +25,7 @@ from claudebench.work.commit_message import read_draft
 from claudebench.work.git.command import GitError
 from claudebench.work.git.failures import explain_failure
 from claudebench.work.merge_queue.landing import LandingSeries
-from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld, TargetMissing
+from claudebench.work.merge_queue.refs import MergeQueuePaused, TargetMissing
 from claudebench.work.model import list_names
 from claudebench.work.programs.sandbox.server_route import connect_sandboxes
 from claudebench.work.progress import ProgressEvent, ProgressKind
@@ -221,8 +221,6 @@ class TerminalReview:
         """Return the series, or None and the reason. The server's records are then the only source."""
         try:
             return self.read_series(), ""
-        except SeriesTooOld:  # the server has no records of its changes, so they would be hidden
-            raise
         except TargetMissing as error:
             output.print_note(f"claudebench: {error}")  # also if no change waits
             return None, ""

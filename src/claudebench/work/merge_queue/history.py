@@ -18,7 +18,7 @@ from claudebench.work.commit_message import REVISION, TASK_TRAILER
 from claudebench.work.git.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.git.merging.three_way import is_changelog, is_changelog_layout
 from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX
-from claudebench.work.merge_queue.refs import FORMER_TARGETS_REF, SEEN_REF, MergeQueuePaused, SeriesTooOld
+from claudebench.work.merge_queue.refs import FORMER_TARGETS_REF, MergeQueuePaused
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
@@ -75,12 +75,10 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
 
     Raises:
         MergeQueuePaused: the series has more than `SERIES_MAX` commits, or a shallow clone lacks its start.
-        SeriesTooOld: an earlier development version has landed one of the commits.
     """
     options = ("--topo-order", "--reverse", f"--max-count={BRANCH_COMMITS_MAX}")
     former_targets = await git.resolve(FORMER_TARGETS_REF)
     ahead = await read_log(git, [tip, f"^{target}", f"^{former_targets or target}"], *options)
-    _refuse_old_format(ahead, target_ref)
     kept = ahead
     if not all(map(_is_task_work, ahead)):
         former_ids = await _find_former_commits(git, tip, target, target_ref, bases)
@@ -148,19 +146,6 @@ async def _find_former_commits(git: Git, tip: str, target: str, target_ref: str,
     former_tips = filter(COMMIT_ID.fullmatch, [*bases, fork_point])
     commits = await read_log(git, [*former_tips, f"^{target}"], "--ignore-missing", f"--max-count={BRANCH_COMMITS_MAX}")
     return {commit.id for commit in commits}
-
-
-def _refuse_old_format(commits: list[LoggedCommit], target_ref: str) -> None:
-    # Every commit of that format has this trailer. A rebuild would take its tasks and reverts for the user's commits.
-    if not any(commit.trailers("Task-Mark") and not _is_task_work(commit) for commit in commits):
-        return
-    rename = "rename it"
-    if target_ref.startswith("refs/remotes/"):
-        rename = f"rename it here and on the remote, and delete {SEEN_REF}"
-    raise SeriesTooOld(
-        f"{LANDED} has commits of an earlier development version, which this version cannot read. "
-        f"Merge the branch into {target_ref} with git, or {rename}."
-    )
 
 
 def _is_task_work(commit: LoggedCommit) -> bool:

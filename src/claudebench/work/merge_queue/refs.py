@@ -105,10 +105,6 @@ class SeriesEnded(MergeQueuePaused):
     """Raised when a pull request is merged or closed. Its task waits until the server knows what follows."""
 
 
-class SeriesTooOld(MergeQueuePaused):
-    """Raised when the landing branch has commits in a format that this version cannot read."""
-
-
 class Tips(NamedTuple):
     """The latest commits of the landing branch and of the target.
 

@@ -471,9 +471,6 @@ def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutco
             return finding
     if change.id in series.changes and change.id not in series.view.records:
         return series.changes[change.id].outcome(ChangeState.LANDED)
-    if not change.record and _is_merged(series, change):
-        tip = series.view.tips.target
-        return ChangeOutcome(id=change.id, task_id=change.name, state=ChangeState.MERGED, revision=1, merged_into=tip)
     return None
 
 
@@ -485,9 +482,8 @@ async def _is_approved(series: ReviewedSeries, change: SeriesChange, user: str) 
 
 
 def _is_merged(series: ReviewedSeries, change: NamedChange) -> bool:
-    if change.record:
-        return change.record.state is ChangeState.MERGED or series.is_unpushed(change.id)
-    return bool(read_item(change.task).commit)  # it landed and left the series before the server kept records
+    record = change.record
+    return record is not None and (record.state is ChangeState.MERGED or series.is_unpushed(change.id))
 
 
 def _explain_absence(series: ReviewedSeries, change: NamedChange) -> str:
