@@ -232,9 +232,12 @@ class SeriesReader:
             on_branch = {change.id: change for change in on_branch.values() if not change.record.landed_revision}
         _report_trailers(view, facts.target_revisions)
         await self._report_own_merges(view, facts)
-        await self._report_amended_pushes(view, on_branch.values())
         for change in on_branch.values():
-            if remaining := await self._find_remaining(view, change, facts):
+            remaining = await self._find_remaining(view, change, facts)
+            if remaining and await self._seems_amended(remaining, view.tips.target):
+                reason = f"was merged into a local branch, and {self._refs.target_name} seems to have an amended copy"
+                view.removals.append(ChangeRemoval(remaining, ChangeState.PROBABLY_MERGED, reason))
+            elif remaining:
                 view.changes[change.id] = remaining
         staying = {commit.id for change in view.changes.values() for commit in change.commits}
         view.commits = [commit for commit in facts.commits if commit.id in staying]
@@ -287,19 +290,14 @@ class SeriesReader:
         if not local_target or not await self._git.is_ahead(local_target, view.tips.target):  # nothing is left to push
             view.findings += findings
 
-    async def _report_amended_pushes(self, view: SeriesView, changes: Iterable[SeriesChange]) -> None:
-        """Add a finding for each local merge that was pushed without its trailer. An amend keeps author and date."""
-        unpushed = [change for change in changes if change.record.is_unpushed]
-        if not unpushed:
-            return
-        revisions = [view.tips.target, f"^{unpushed[0].commits[0].parent}"]
+    async def _seems_amended(self, change: SeriesChange, target: str) -> bool:
+        """Return whether a local merge may have been pushed without its trailer. An amend keeps author and date."""
+        if not change.record.is_unpushed:
+            return False
+        revisions = [target, f"^{change.commits[0].parent}"]
         pushed = await read_log(self._git, revisions, f"--max-count={TARGET_COMMITS_MAX}")
         authors = [commit.author for commit in pushed if not identify_commit(commit).task_id]
-        for change in unpushed:
-            if change.commits[-1].author in authors:
-                finding = change.outcome(ChangeState.MERGED)
-                finding.merged_into = view.tips.target
-                view.findings.append(finding)
+        return change.commits[-1].author in authors
 
     async def _find_remaining(self, view: SeriesView, change: SeriesChange, facts: BranchFacts) -> SeriesChange | None:
         """Return the part of a change that stays in the series. Add the rest to the view's findings and removals."""

@@ -59,6 +59,9 @@ async def test_an_amended_merge_is_pushed(team: Team, first: str) -> None:
     team.one.git("push", "--quiet", "origin", "main")
     clone = getattr(team, first)
     assert clone.log(await clone.tip()) == ["amended"]
+    # Another clone can only guess, so it leaves the record to the one that has merged the change.
+    assert await clone.states("t-1") == ("merged" if first == "one" else "probably_merged", "completed")
+    await team.one.tip()
     assert await clone.states("t-1") == ("merged", "completed")
 
 
