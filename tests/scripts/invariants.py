@@ -61,7 +61,6 @@ NO_INDEX = {
     "open_changes",
     "closed_changes",
     "queued_changes",
-    "aside_changes",
     "series_age",
     "active_pull_requests",
 }
@@ -565,8 +564,6 @@ def _changes(found: Snapshot) -> Iterator[str]:
             wanted[f"open_changes:{change['series']}"].add(id_)
         if change["state"] in {"queued", "checking"}:
             wanted["queued_changes"].add(id_)
-        if change["state"] in {"set_aside", "probably_merged"}:
-            wanted["aside_changes"].add(id_)
     listed = {key: set(index) for key, index in found.indexes.items() if key.partition(":")[0].endswith("_changes")}
     if listed != wanted:
         yield f"the lists of changes are {listed}, the records say {wanted}"

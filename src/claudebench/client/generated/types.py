@@ -1352,7 +1352,6 @@ class Problems(ApiType, kw_only=True):
     asking: list[AskingTask]
     loss: str
     destroyed: list[DestroyedWork]
-    changes: list[SetAsideChange]
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
     unserved: list[MissingAgentQueue]
@@ -1887,17 +1886,6 @@ class SessionTodos(ApiType, kw_only=True):
 
     instance_id: str
     todos: list[Todo]
-
-
-class SetAsideChange(ApiType, kw_only=True):
-    """A change that has left its series, and waits for `change.drop`, `change.reject` or `task.retry`."""
-
-    workspace: str
-    id: str
-    task_id: str
-    title: str
-    state: KnownValues["probably_merged", "set_aside"]
-    member: str = ""
 
 
 class SetPauseResult(ApiType, kw_only=True):

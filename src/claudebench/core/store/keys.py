@@ -251,7 +251,6 @@ KEYS: dict[str, Key] = {
         Key("openchanges", "open_changes", "zset", "Changes that are not merged or dropped, in order. At most 10,000."),
         Key("serieschanges", "open_changes:{series}", "zset", "Like `open_changes`, but for one series."),
         Key("closedchanges", "closed_changes", "zset", "The last 10,000 merged or dropped changes, in order."),
-        Key("asidechanges", "aside_changes", "zset", "Changes that are set aside or probably merged: id -> when."),
         Key("queuedchanges", "queued_changes", "zset", "Changes that wait for their check's result: id -> since when."),
         Key(
             "changemeta",

@@ -1,6 +1,6 @@
 -- changes: the stored record of a change, which is the work of one task in the merge queue.
 -- uses  clock task event
--- KEYS  changerecords changedetails openchanges serieschanges closedchanges queuedchanges asidechanges finished
+-- KEYS  changerecords changedetails openchanges serieschanges closedchanges queuedchanges finished
 --
 -- A change `c` has the fields of `ChangeRecord` (client/records/change.py), and these:
 --   n, member       its task's number and user; nil without a task
@@ -53,7 +53,6 @@ end
 local function unlist_change(c)
   redis.call('ZREM', k_openchanges, c.id)
   redis.call('ZREM', k_queuedchanges, c.id)
-  redis.call('ZREM', k_asidechanges, c.id)
   if c.listed_in then redis.call('ZREM', k_serieschanges(c.listed_in), c.id) end
   c.listed_in = nil
 end
@@ -72,8 +71,6 @@ local function list_open_change(c)
   redis.call('ZADD', k_serieschanges(c.series), c.number, c.id)
   c.listed_in = c.series
   if is_in_queue(c) then redis.call('ZADD', k_queuedchanges, c.queued_ms, c.id) end
-  local is_aside = c.state == 'set_aside' or c.state == 'probably_merged'
-  if is_aside then redis.call('ZADD', k_asidechanges, c.updated_ms, c.id) end
 end
 
 -- Makes a change the newest closed one, and trims the older ones. The small records stay much longer than the details,

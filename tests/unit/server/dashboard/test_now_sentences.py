@@ -27,7 +27,7 @@ def attention(*, failed: int = 0, halted: tuple[str, ...] = (), agents: tuple[Ag
     return Attention(
         [HaltInfo(name, "", 0) for name in halted],
         [],
-        Problems(tasks, [], [], [], [], "", [], [], [], [], [], []),
+        Problems(tasks, [], [], [], [], "", [], [], [], [], []),
         list(agents),
     )
 

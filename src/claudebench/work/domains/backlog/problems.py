@@ -118,17 +118,6 @@ class DestroyedWork(msgspec.Struct, rename="camel", omit_defaults=True):
         return "destroyed" if self.is_certain else "may have destroyed"
 
 
-class SetAsideChange(msgspec.Struct, rename="camel", omit_defaults=True):
-    """A change that has left its series, and waits for `change.drop`, `change.reject` or `task.retry`."""
-
-    workspace: str
-    id: str
-    task_id: str
-    title: str
-    state: Literal["set_aside", "probably_merged"]
-    member: str = ""
-
-
 class RunNotice(msgspec.Struct, rename="camel"):
     """The notice about a user's run that has ended in the last ten minutes. `atMs` is a Unix time."""
 
@@ -152,7 +141,6 @@ class Problems(msgspec.Struct, rename="camel"):
     asking: list[AskingTask]
     loss: str
     destroyed: list[DestroyedWork]
-    changes: list[SetAsideChange]
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
     unserved: list[MissingAgentQueue]
@@ -181,7 +169,7 @@ class ProblemStore:
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
         """Read what needs the user's attention in a workspace. `given_ms` replaces the store's time in tests."""
         reply = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
-        tasks, circuits, groups, pauses, asking, lost, changes, open_changes, notices, unserved = reply
+        tasks, circuits, groups, pauses, asking, lost, open_changes, notices, unserved = reply
         return Problems(
             tasks=[_failed_task(workspace, *task) for task in tasks],
             circuits=[
@@ -193,7 +181,6 @@ class ProblemStore:
             asking=[_asking_task(workspace, *task) for task in asking],
             loss="",
             destroyed=[DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
-            changes=[SetAsideChange(workspace, *(field.decode() for field in change)) for change in changes],
             change_groups=_group_changes(workspace, _decode_open_changes(open_changes)),
             run_notices=[
                 RunNotice(workspace, member.decode(), at_ms, text.decode()) for member, at_ms, text in notices
@@ -291,7 +278,6 @@ async def list_(  # noqa: PLR0917 - a handler names its services
         # The text can name any workspace, so a caller that is limited to some does not get it.
         loss="" if context.identity.workspaces else health.health_checks["loss"](),
         destroyed=sorted(destroyed, key=lambda work: work.age_ms),
-        changes=[change for report in reports for change in report.changes],
         change_groups=[group for report in reports for group in report.change_groups],
         run_notices=[notice for report in reports for notice in report.run_notices],
         unserved=[queue for report in reports for queue in report.unserved],
@@ -327,7 +313,6 @@ EXAMPLES = {
                     "asking": [],
                     "loss": "",
                     "destroyed": [],
-                    "changes": [],
                     "changeGroups": [],
                     "runNotices": [],
                     "unserved": [],

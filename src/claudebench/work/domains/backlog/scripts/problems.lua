@@ -2,9 +2,9 @@
 --
 -- flags  allow-oom
 -- uses  circuit task changes status_facts run_notices wait_reasons unlanded_work
--- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges openchanges sigs ready
+-- KEYS  task ls circuits groups letters alive inst asking destroyed openchanges sigs ready
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups, pauses, questions, losses, changes, open changes, run notices, unserved}.
+-- Returns {tasks, circuits, groups, pauses, questions, losses, open changes, run notices, unserved}.
 -- The open changes are a list of `OpenChangeFacts` (problems.py), as MessagePack.
 -- An unserved queue is {member, agent, number of its first task, tasks}.
 -- A change is {id, task id, title, state, member}. A task is {n, text, agent, error, attempts,
@@ -74,14 +74,6 @@ for _, entry in ipairs(redis.call('ZREVRANGE', k_destroyed, 0, limit - 1)) do
   if now_ms - at_ms < FAILED_MS then losses[#losses + 1] = {math.max(now_ms - at_ms, 0), loss} end
 end
 
-local changes = {}
-for _, id in ipairs(redis.call('ZREVRANGE', k_asidechanges, 0, limit - 1)) do
-  local c = load_change(id)
-  local t = c.n and load_task(c.n)
-  local is_retried = t and not finished(t)
-  if not is_retried then changes[#changes + 1] = {c.id, c.task_id, c.subject or c.title, c.state, c.member or ''} end
-end
-
 local open_changes = redis.call('ZRANGE', k_openchanges, 0, OPEN_CHANGES_MAX - 1)
 for at, id in ipairs(open_changes) do
   local c = load_change(id)
@@ -104,5 +96,5 @@ for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
     end
   end
 end
-return {tasks, circuits, groups, pauses, questions, losses, changes, cmsgpack.pack(open_changes), recent_run_notices(),
+return {tasks, circuits, groups, pauses, questions, losses, cmsgpack.pack(open_changes), recent_run_notices(),
   unserved}
