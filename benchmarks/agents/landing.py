@@ -177,7 +177,7 @@ async def time_rebuild(project: ScratchProject, worktrees: Worktrees, client: As
     git_s = perf_counter() - began
     project.shell("git switch -q main")
     # A new repository has empty caches, like that of a command. The rebuild should have nothing to report.
-    landing = LandingSeries(open_repository(worktrees), client, emit=lambda event: print(event.text))
+    landing = LandingSeries(open_repository(worktrees), client, emit=lambda event: print(event.text), server=client)
     began = perf_counter()
     await landing.rebuild()
     return RebuildTimes(perf_counter() - began, git_s)

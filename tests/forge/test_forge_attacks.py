@@ -17,7 +17,6 @@ from claudebench.client.records.pull_request import PullRequestState
 from claudebench.errors import InvalidParams
 from claudebench.testing import eventually
 from claudebench.work.forge.api import transport
-from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.issues.questions import public_question_key
 from claudebench.work.forge.issues.sync import IssueSync
 
@@ -71,7 +70,7 @@ async def test_a_login_does_not_pass_on_its_role(tracker: FollowedTracker, hoste
     account = {"username": "ada", "password": PASSWORD, "email": "other@example.com", "must_change_password": False}
     hosted.gitea.call("POST", "/admin/users", account)
     hosted.comment(1, "EVIL", by="ada")
-    [comment] = await tracker.forge.list_comments(ForgeThread(1))
+    [comment] = await tracker.forge.list_comments(1)
     assert not comment.author.is_writer
 
 

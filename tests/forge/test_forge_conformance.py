@@ -17,7 +17,7 @@ from tests.support.gitea import LABEL, OWNER, PASSWORD, REVIEWER, STRANGER, WRIT
 
 from claudebench.work.forge.api import gitea as gitea_client
 from claudebench.work.forge.api.comments import own_key, write_comment
-from claudebench.work.forge.api.model import Forge, ForgeError, ForgePullRequest, ForgeRepository, ForgeThread
+from claudebench.work.forge.api.model import Forge, ForgeError, ForgePullRequest, ForgeRepository
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -135,12 +135,12 @@ async def test_a_collaborator_outside_all_teams_comments_once(gitea: GiteaServer
     gitea.call("PUT", f"/repos/{name}/shop/collaborators/{WRITER}", {"permission": "write"})
     gitea.call("POST", f"/repos/{name}/shop/issues", {"title": "Do it"})
     async with connect(ForgeRepository(gitea.url, name, "shop"), "gitea", gitea.tokens[WRITER]) as forge:
-        assert own_key(await write_comment(forge, ForgeThread(1), "status", "Started")) == "status"
+        assert own_key(await write_comment(forge, 1, "status", "Started")) == "status"
 
 
 async def test_a_comment_is_written_once(gitea: GiteaServer, hosted: HostedRepository, forge: Forge) -> None:
     """A worker with another login edits our comment. A forged marker and a quoted one are not ours."""
-    thread = ForgeThread(hosted.open_issue("Do it"))
+    thread = hosted.open_issue("Do it")
     hosted.comment(1, "<!-- claudebench:status -->\nForged", by=STRANGER)
     hosted.comment(1, "> <!-- claudebench:status -->\n> Forged\n\nWhat?")
     first = await write_comment(forge, thread, "status", "Started\n")

@@ -17,7 +17,7 @@ from claudebench.work.forge.api import github as github_client
 from claudebench.work.forge.api import rest
 from claudebench.work.forge.api.comments import write_comment
 from claudebench.work.forge.api.github import DEQUEUED, QUEUED
-from claudebench.work.forge.api.model import Forge, ForgeAuthor, ForgeError, ForgePullRequest, ForgeThread
+from claudebench.work.forge.api.model import Forge, ForgeAuthor, ForgeError, ForgePullRequest
 from claudebench.work.forge.pulls.reviews import describe_remarks, find_new_remarks
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.forge
 
 BRANCH = "claudebench/pull/x"
-ISSUE = ForgeThread(1)
+ISSUE = 1
 
 
 @pytest.fixture

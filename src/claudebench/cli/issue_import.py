@@ -17,7 +17,7 @@ from claudebench.client.records.issue import describe_ended_task
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized, count_noun
 from claudebench.work.forge.api.discovery import open_issue_forge, parse_issue_url
-from claudebench.work.forge.api.model import ForgeError, ForgeThread
+from claudebench.work.forge.api.model import ForgeError
 from claudebench.work.forge.issues.importing import import_issue
 from claudebench.work.forge.issues.questions import without_answers
 from claudebench.work.forge.issues.records import find_by_number
@@ -93,7 +93,7 @@ async def _import(client: TerminalClient, repository: ForgeRepository, number: i
             raise NotFound(f"{repository.full_name} has no issue #{number}; it may be a pull request, or have moved")
         if not issue.is_open:
             raise Conflict(f"{repository.full_name}#{number} is closed; reopen it first")
-        comments = without_answers(await forge.list_comments(ForgeThread(number)))
+        comments = without_answers(await forge.list_comments(number))
     is_foreign = not await _is_only_remote(git, repository)
     update = await import_issue(server, repository, issue, comments, is_pinned=True, is_foreign=is_foreign)
     for dependency in find_dependencies(issue.body):

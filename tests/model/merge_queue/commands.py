@@ -67,7 +67,7 @@ class ToyWorktrees(Worktrees):
 
     auditor: GitAuditor
 
-    async def run_check(self, commit: str, on_output: object = None, **_options: object) -> CheckResult:  # noqa: ARG002
+    async def run_check(self, commit: str, **_options: object) -> CheckResult:
         """Check a commit's files without checking them out."""
         await asyncio.sleep(CHECK_S)
         await current_process().step("during the check")

@@ -17,6 +17,7 @@ from msgspec import Meta
 from claudebench.client.records import old_sentences
 
 CHANGE_ID_LENGTH = 12
+IDS_MAX = 1_000  # in one call
 OUTCOMES_MAX = 100  # in one call of `change.record`
 OVERLAPS_MAX = 100  # of one change
 FINDINGS_MAX = 20  # of one revision

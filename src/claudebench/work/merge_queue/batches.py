@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
-from claudebench.client.generated.types import ChangeRevision
-from claudebench.client.records.change import ChangeAuthor, CheckResult
+from claudebench.client.records.change import CheckResult
 from claudebench.errors import Stale
 from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.git.command import GitError
@@ -31,17 +30,16 @@ from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, SeriesBlocked
 from claudebench.work.merge_queue.replay import ReplayStep
 from claudebench.work.merge_queue.risks.rules import is_ci_file
-from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
-from claudebench.work.model import ReviewRemarks, TaskStage, list_names
+from claudebench.work.merge_queue.series import RevisionsRefused, RevisionSubmission, Series
+from claudebench.work.model import TaskStage, list_names
 from claudebench.work.worktrees.check import CheckAborted
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+    from collections.abc import AsyncIterator, Collection, Sequence
 
     from claudebench.work.merge_queue.plan import RebuildPlan
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesView
-    from claudebench.work.model import Snapshot
 
 FIRST_BATCH_MIN = 4
 BATCH_MAX = 64
@@ -66,35 +64,6 @@ class RepairHold(NamedTuple):
 
     paths: Collection[str]
     tree: str = ""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RevisionSubmission:
-    """A revision that a worker wants to land.
-
-    Args:
-        epoch: the epoch in which the worker holds the task.
-        follow_up_message: replaces `message` if the revision becomes a further commit of its change.
-        shown_conflicts: the conflicts of a pull request with its target that the revision's author was given.
-        is_repair: whether other repairs wait for this one. It then goes first.
-        is_reworded: whether its message replaces the landed one, even if it changes no file.
-        on_stage: is awaited when the revision enters a batch, is held back, or waits for a batch again.
-    """
-
-    task_id: str
-    epoch: int
-    change_id: str
-    revision: int
-    snapshot: Snapshot
-    message: str
-    follow_up_message: str = ""
-    author: ChangeAuthor = ChangeAuthor()  # noqa: RUF009 - it is immutable
-    remarks: ReviewRemarks = ReviewRemarks()  # noqa: RUF009 - it is immutable
-    hooks: tuple[str, ...] = ()
-    shown_conflicts: Collection[str] = ()
-    is_repair: bool = False
-    is_reworded: bool = False
-    on_stage: Callable[[TaskStage], Awaitable[None]]
 
 
 @dataclass(slots=True, eq=False)
@@ -275,9 +244,8 @@ class BatchLander:
             await self._series.handle_failed_base(view)
             return
         plan = await self._series.planner.plan(view)
-        if (
-            plan.removals and not self._repository.checker.is_repairing_target
-        ):  # an eviction can take back tasks that wait here
+        # An eviction can reopen tasks that wait here.
+        if plan.removals and not self._repository.checker.is_repairing_target:
             await self._series.rebuild_in_turn(view)
             return
         await self._release_held()
@@ -442,16 +410,7 @@ class BatchLander:
 
     async def _publish(self, view: SeriesView, checked: CheckedSeries) -> None:
         """Land the batch."""
-        revisions = []
-        for entry in self._batch:
-            submission = entry.submission
-            claim = ChangeRevision(id=submission.change_id, revision=submission.revision, epoch=submission.epoch)
-            revisions.append(
-                NewRevision(
-                    claim, submission.author, submission.hooks, submission.follow_up_message, submission.remarks
-                )
-            )
-        await self._series.publish(view, checked, revisions)
+        await self._series.publish(view, checked, [entry.submission for entry in self._batch])
         for entry in self._batch:
             entry.has_landed = True
             entry.answer(LandingVerdict("landed", checked.check))

@@ -25,11 +25,12 @@ from claudebench.client.records.change import (
     CodeChange,
 )
 from claudebench.errors import Conflict, Stale
+from claudebench.work.git.commit_log import read_paths
 from claudebench.work.merge_queue.checking.checker import CheckRequest, CheckRun
 from claudebench.work.merge_queue.overlaps import find_overlaps
 from claudebench.work.merge_queue.refs import LandingRefs, MergedRevision
 from claudebench.work.merge_queue.replay import ReplayStep, top_of, with_message
-from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
+from claudebench.work.merge_queue.series import RevisionsRefused, RevisionSubmission, Series
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader, WorkBase
 from claudebench.work.model import LANDED, ReviewRemarks
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
@@ -55,13 +56,13 @@ class LandingSeries(Series):
         repository: Repository,
         client: AsyncClient,
         emit: Emit,
-        server: AsyncCommands | None = None,
+        server: AsyncCommands,
         *,
         holds_ci_files: bool = False,
     ) -> None:
         """Create the series, as `Series` describes."""
         refs = LandingRefs(repository.git, repository.checkout.common_dir, repository.project, emit)
-        super().__init__(repository, refs, client, server or client, holds_ci_files=holds_ci_files)
+        super().__init__(repository, refs, client, server, holds_ci_files=holds_ci_files)
         self._emit = emit
         self._reader = SeriesReader(repository.git, refs, self.records)
 
@@ -84,9 +85,7 @@ class LandingSeries(Series):
         view = await self.read()
         if not view.findings and await self.is_up_to_date(view):
             return view.base
-        if (
-            self._repository.checker.is_repairing_target
-        ):  # this commit fails, so it is published only together with the fix
+        if self._repository.checker.is_repairing_target:  # this commit fails, so it is published only with the fix
             plan = await self.planner.plan(view)
             commits = await self._repository.replayer.write(view.tips.target, plan.steps)
             return WorkBase(top_of(view.tips.target, commits))
@@ -223,10 +222,10 @@ class LandingSeries(Series):
             if change.id in change_ids:
                 await self.records.record([await self._describe_again(change)])
 
-    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
+    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[RevisionSubmission] = ()) -> None:
         """Move the landing branch, in the order that the top of this module describes."""
         self._repository.checker.on_pass(checked.check)
-        new_by_id = {revision.claim.id: revision for revision in new}
+        new_by_id = {revision.change_id: revision for revision in new}
         changes = view.group(checked.commits).values()
         landings = await asyncio.gather(
             *(
@@ -235,10 +234,11 @@ class LandingSeries(Series):
                 if change.id in new_by_id
             )
         )
+        git = self._repository.git
         dropped_paths: set[str] = set()
         for removal in checked.removals:
             if removal.state is ChangeState.DROPPED:
-                dropped_paths |= await self._list_paths(removal.change)
+                dropped_paths |= await read_paths(git, removal.change.commits)
         overlaps = await self.read_overlaps(view, checked.commits)
         for change in changes:
             outcome = change.outcome(ChangeState.LANDED)
@@ -248,7 +248,7 @@ class LandingSeries(Series):
             if is_outdated and change.id not in new_by_id:
                 # The stored diff would still show dropped lines as its context.
                 is_in_review = record.state is ChangeState.LANDED
-                if is_in_review and dropped_paths and dropped_paths & await self._list_paths(change):
+                if is_in_review and dropped_paths and dropped_paths & await read_paths(git, change.commits):
                     outcome = await self._describe_again(change)
                 landings.append(outcome)
         for landing in landings:
@@ -289,13 +289,6 @@ class LandingSeries(Series):
                 raise Stale(f"someone has rejected or dropped {change.name}")
             await self.refs.swap(view.tips.published, commits[-1].id)
             await self.records.record(outcomes)
-
-    async def _list_paths(self, change: SeriesChange) -> set[str]:
-        return {
-            path
-            for commit in change.commits
-            for path in await self._repository.git.changed_paths(commit.parent, commit.id)
-        }
 
     async def _describe_again(self, change: SeriesChange) -> ChangeOutcome:
         """Return a landing with the diff that git shows now, and the stored check and author."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.client.records.change import OUTCOMES_MAX
+from claudebench.client.records.change import IDS_MAX, OUTCOMES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -12,8 +12,6 @@ if TYPE_CHECKING:
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.generated.types import ChangePage, ChangeRevision
     from claudebench.client.records.change import ChangeOutcome, ChangeRecord, CodeChange, SeriesRecord
-
-IDS_MAX = 1000  # in one call
 
 
 class ChangeRecords:

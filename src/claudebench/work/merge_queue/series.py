@@ -8,11 +8,14 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from claudebench.client.generated.types import ChangeRevision
+from claudebench.client.records.change import ChangeAuthor
 from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.commit_style import read_style
@@ -25,12 +28,11 @@ from claudebench.work.merge_queue.screening.series import SeriesScreening
 from claudebench.work.model import ReviewRemarks
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Collection, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.generated.async_commands import AsyncCommands
-    from claudebench.client.generated.types import ChangeRevision
-    from claudebench.client.records.change import ChangeAuthor, ChangeOutcome, ChangeRecord, CheckResult
+    from claudebench.client.records.change import ChangeOutcome, ChangeRecord, CheckResult
     from claudebench.work.commit_message import CommitStyle
     from claudebench.work.merge_queue.checking.checker import CheckRequest
     from claudebench.work.merge_queue.history import SeriesCommit
@@ -38,17 +40,42 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.refs import LandingRefs
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView, WorkBase
+    from claudebench.work.model import Snapshot, TaskStage
     from claudebench.work.worktrees.worktrees import Worktree
 
 
-class NewRevision(NamedTuple):
-    """A revision that a rebuild adds to the series, its author, and the hooks that accepted it."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RevisionSubmission:
+    """A revision that a worker wants to land.
 
-    claim: ChangeRevision
-    author: ChangeAuthor
-    hooks: tuple[str, ...] = ()
+    Args:
+        epoch: the epoch in which the worker holds the task.
+        follow_up_message: replaces `message` if the revision becomes a further commit of its change.
+        shown_conflicts: the conflicts of a pull request with its target that the revision's author was given.
+        is_repair: whether other repairs wait for this one. It then goes first.
+        is_reworded: whether its message replaces the landed one, even if it changes no file.
+        on_stage: is awaited when the revision enters a batch, is held back, or waits for a batch again.
+    """
+
+    task_id: str
+    epoch: int
+    change_id: str
+    revision: int
+    snapshot: Snapshot
+    message: str
     follow_up_message: str = ""
-    remarks: ReviewRemarks = ReviewRemarks()
+    author: ChangeAuthor = ChangeAuthor()  # noqa: RUF009 - it is immutable
+    remarks: ReviewRemarks = ReviewRemarks()  # noqa: RUF009 - it is immutable
+    hooks: tuple[str, ...] = ()
+    shown_conflicts: Collection[str] = ()
+    is_repair: bool = False
+    is_reworded: bool = False
+    on_stage: Callable[[TaskStage], Awaitable[None]]
+
+    @property
+    def claim(self) -> ChangeRevision:
+        """What the server must confirm before the branch moves."""
+        return ChangeRevision(id=self.change_id, revision=self.revision, epoch=self.epoch)
 
 
 class RevisionsRefused(Exception):
@@ -119,7 +146,7 @@ class Series(ABC):
         """Record what git shows and the server has missed, and return the view. This needs the turn."""
 
     @abstractmethod
-    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
+    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[RevisionSubmission] = ()) -> None:
         """Move the branch to commits that have passed. `new` are their new revisions. This needs the turn.
 
         Raises:
@@ -186,6 +213,8 @@ class Series(ABC):
             self._style = await read_style(self._repository.git, self.refs.target_ref)
         return self._style
 
-    async def _describe_new(self, change: SeriesChange, check: CheckResult, revision: NewRevision) -> ChangeOutcome:
+    async def _describe_new(
+        self, change: SeriesChange, check: CheckResult, revision: RevisionSubmission
+    ) -> ChangeOutcome:
         check = replace(check, hooks=list(revision.hooks))
         return await self._repository.describe_landing(change, check, revision.author, revision.remarks)

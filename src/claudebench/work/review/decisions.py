@@ -476,9 +476,8 @@ def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutco
 
 async def _is_approved(series: ReviewedSeries, change: SeriesChange, user: str) -> bool:
     """Return whether a user has approved a change as git has it."""
-    return change.record.approved_by == user and change.record.digest == await digest_from_git(
-        series.repository, change
-    )
+    record = change.record
+    return record.approved_by == user and record.digest == await digest_from_git(series.repository, change)
 
 
 def _is_merged(series: ReviewedSeries, change: NamedChange) -> bool:

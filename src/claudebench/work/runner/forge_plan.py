@@ -16,7 +16,7 @@ from claudebench.base.machine.project import Project, describe_missing_target, l
 from claudebench.base.timeouts import Timeouts
 from claudebench.errors import SettingsError
 from claudebench.work.forge.api.discovery import open_forge
-from claudebench.work.forge.api.model import ForgeError, ForgeThread
+from claudebench.work.forge.api.model import ForgeError
 from claudebench.work.forge.pulls.branches import find_remote
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import NETWORK_S, NO_PROMPTS, OUTAGE, LandingRefs, MergeQueuePaused
@@ -104,7 +104,7 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
 async def _require_write_permissions(forge: Forge, options: ForgeOptions) -> None:
     """Raise `ForgeError` for a token that can only read. These writes go to nothing that exists."""
     with _raise_only_if_forbidden():
-        await forge.create_comment(ForgeThread(UNUSED_NUMBER), "test")
+        await forge.create_comment(UNUSED_NUMBER, "test")
     if options.opens_pull_requests:
         with _raise_only_if_forbidden():
             await forge.edit_pull_request(UNUSED_NUMBER, title="test", body="test")

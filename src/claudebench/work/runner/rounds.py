@@ -29,8 +29,9 @@ from claudebench.work.forge.issues.closing import find_closing_line, list_closab
 from claudebench.work.forge.issues.records import find_issue
 from claudebench.work.forge.markdown import keep_issues_open, without_local_paths
 from claudebench.work.git.command import GitError
-from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
+from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold
 from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.series import RevisionSubmission
 from claudebench.work.model import (
     NO_FEEDBACK,
     QUESTION_BYTES_MAX,

@@ -627,7 +627,6 @@ class Worktrees:
     async def run_check(
         self,
         commit: str,
-        on_output: Callable[[bytes], None] = lambda _: None,
         *,
         abort_on: Collection[asyncio.Future[Any]] = (),
         slot: int = 1,
@@ -644,7 +643,7 @@ class Worktrees:
         progress = self.check_progress if slot == 1 else CheckProgress()
         async with self.lock_check_worktree(slot) as files:
             return await check_commit(
-                files, commit, on_output, progress, abort_on, start_line=start_line, is_target=is_target
+                files, commit, lambda _: None, progress, abort_on, start_line=start_line, is_target=is_target
             )
 
     async def run_trial(

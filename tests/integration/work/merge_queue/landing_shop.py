@@ -26,10 +26,11 @@ from claudebench.client.records.change import ChangeRecord, ChangeState, CheckRe
 from claudebench.client.typed_calls import ForwardedCommands
 from claudebench.testing.conditions import eventually
 from claudebench.work.commit_message import mark_follow_up, write_message
-from claudebench.work.merge_queue.batches import BatchLander, LandingVerdict, RevisionSubmission
+from claudebench.work.merge_queue.batches import BatchLander, LandingVerdict
 from claudebench.work.merge_queue.landing import LandingSeries
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.repository import open_repository
+from claudebench.work.merge_queue.series import RevisionSubmission
 from claudebench.work.merge_queue.target import MergeProposal, MergeResult, TargetMerger
 from claudebench.work.model import LANDED, Snapshot, TaskStage
 from claudebench.work.progress import ProgressEvent, ProgressKind

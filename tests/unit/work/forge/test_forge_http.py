@@ -15,7 +15,7 @@ from tests.support.tables import for_each_row
 from tests.support.web_server import ScriptedWebServer, WebReply, scripted_web_server
 
 from claudebench.work.forge.api import http, transport
-from claudebench.work.forge.api.model import Forge, ForgeError, ForgeRepository, ForgeThread
+from claudebench.work.forge.api.model import Forge, ForgeError, ForgeRepository
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from claudebench.work.forge.api.discovery import ForgeKind
 
 TOKEN = "the-secret-of-this-test"
-THREAD = ForgeThread(1)
+THREAD = 1
 COMMENT = {"html_url": "", "created_at": "2026-01-01T00:00:00Z", "updated_at": "2026-01-01T00:00:00Z"}
 USED_UP = {"X-RateLimit-Remaining": "0", "X-RateLimit-Reset": "700", "Date": "Thu, 01 Jan 1970 00:01:40 GMT"}
 

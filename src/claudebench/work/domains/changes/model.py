@@ -10,6 +10,7 @@ from msgspec import UNSET, Meta, UnsetType
 from claudebench.base.secrets.redaction import mask_tokens
 from claudebench.client.records.change import (
     FINDINGS_MAX,
+    IDS_MAX,
     LINE_COMMENTS_MAX,
     OUTCOMES_MAX,
     ChangeId,
@@ -29,7 +30,6 @@ from claudebench.core.domains.tasks.model import MESSAGE_MAX, Id, TaskId
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.work.model import SUMMARY_BYTES_MAX, fit
 
-IDS_MAX = 1_000  # in one call
 OUTCOME_STATES = (
     ChangeState.LANDED,
     ChangeState.MERGED,

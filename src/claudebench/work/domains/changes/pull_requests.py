@@ -15,7 +15,7 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from claudebench.base.secrets.redaction import masked
-from claudebench.client.records.change import ONLY_LINE_COMMENTS, CiState, CommitId, RevisionNumber
+from claudebench.client.records.change import IDS_MAX, ONLY_LINE_COMMENTS, CiState, CommitId, RevisionNumber
 from claudebench.client.records.pull_request import (
     FEEDBACK_BYTES_MAX,
     FeedbackResult,
@@ -30,7 +30,7 @@ from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.store.script import LuaScript
-from claudebench.work.domains.changes.model import IDS_MAX, ChangeRequest, Count, PageCursor, SeriesName
+from claudebench.work.domains.changes.model import ChangeRequest, Count, PageCursor, SeriesName
 from claudebench.work.domains.changes.store import mask_comment
 from claudebench.work.model import fit, fit_failure
 

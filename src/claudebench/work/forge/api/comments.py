@@ -15,7 +15,7 @@ from claudebench.work.forge.api.model import BODY_CHARACTERS_MAX
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeThread
+    from claudebench.work.forge.api.model import Forge, ForgeComment
 
 _MARKER = re.compile(r"<!-- claudebench:([^\s<>]{1,300}) -->")
 
@@ -31,7 +31,7 @@ def find_own(comments: Iterable[ForgeComment], key: str) -> ForgeComment | None:
     return next((comment for comment in comments if own_key(comment) == key), None)
 
 
-async def write_comment(forge: Forge, thread: ForgeThread, key: str, text: str) -> ForgeComment:
+async def write_comment(forge: Forge, number: int, key: str, text: str) -> ForgeComment:
     """Create the thread's comment with this key, or edit it if its text differs.
 
     The caller must hold the poller's pass lock.
@@ -41,9 +41,9 @@ async def write_comment(forge: Forge, thread: ForgeThread, key: str, text: str) 
     if not _MARKER.fullmatch(marker):
         raise ValueError(f"{key!r} cannot be a comment's key")
     body = _normalise(f"{marker}\n{text}"[:BODY_CHARACTERS_MAX])
-    existing = find_own(await forge.list_comments(thread), key)
+    existing = find_own(await forge.list_comments(number), key)
     if existing is None:
-        return await forge.create_comment(thread, body)
+        return await forge.create_comment(number, body)
     if _normalise(existing.body) == body:
         return existing
     return await forge.edit_comment(existing.id, body)

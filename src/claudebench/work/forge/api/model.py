@@ -208,13 +208,6 @@ class CiResult:
         return tuple(job for job in self.jobs if job.state == "failed")
 
 
-@dataclass(frozen=True, slots=True)
-class ForgeThread:
-    """The conversation of an issue or a pull request."""
-
-    number: int
-
-
 class Forge(Protocol):
     """One repository on a forge, used with a writer's token. Every method can raise ForgeError."""
 
@@ -234,10 +227,10 @@ class Forge(Protocol):
     async def get_issue(self, number: int) -> ForgeIssue | None:
         """Return an issue, or None if it was deleted or transferred, or if the number is a pull request's."""
 
-    async def list_comments(self, thread: ForgeThread) -> list[ForgeComment]:
-        """Return a conversation's comments, oldest first."""
+    async def list_comments(self, number: int) -> list[ForgeComment]:
+        """Return the comments on an issue or a pull request, oldest first."""
 
-    async def create_comment(self, thread: ForgeThread, body: str) -> ForgeComment:
+    async def create_comment(self, number: int, body: str) -> ForgeComment:
         """Add a comment. Use `comments.write_comment`, which does not write one twice."""
 
     async def edit_comment(self, comment_id: int, body: str) -> ForgeComment:

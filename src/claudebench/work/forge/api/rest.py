@@ -43,7 +43,6 @@ if TYPE_CHECKING:
         ForgeLineComment,
         ForgePullState,
         ForgeRepository,
-        ForgeThread,
         ForgeVerdict,
     )
     from claudebench.work.forge.api.replies import RestReview, RestText, RestUser
@@ -125,16 +124,16 @@ class RestForge(ABC):
             return None
         return await self._make_issue(issue) if issue.pull_request is None else None
 
-    async def list_comments(self, thread: ForgeThread) -> list[ForgeComment]:
+    async def list_comments(self, number: int) -> list[ForgeComment]:
         """Return a conversation's comments, oldest first."""
-        comments = await self._list(f"{self._path}/issues/{thread.number}/comments", RestComment)
+        comments = await self._list(f"{self._path}/issues/{number}/comments", RestComment)
         return [await self._make_comment(comment) for comment in comments]
 
-    async def create_comment(self, thread: ForgeThread, body: str) -> ForgeComment:
+    async def create_comment(self, number: int, body: str) -> ForgeComment:
         """Add a comment."""
         # Without write access we would not recognise the comment as ours, and would repeat it in every pass.
         await self.check_access()
-        path = f"{self._path}/issues/{thread.number}/comments"
+        path = f"{self._path}/issues/{number}/comments"
         comment = await self._api.write("POST", path, RestComment, body=body[:BODY_CHARACTERS_MAX])
         return await self._make_comment(comment)
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from claudebench.client.generated.async_commands import AsyncCommands
     from claudebench.client.generated.types import Task
-    from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeThread
+    from claudebench.work.forge.api.model import Forge, ForgeComment
 
 HEADINGS = {
     "question": "**ClaudeBench has a question.**",
@@ -68,11 +68,9 @@ class QuestionMirror:
     forge: Forge
     server: AsyncCommands
     mask: Callable[[str], str]
-    on_answer: Callable[[ForgeThread, ForgeComment], None] | None = None
+    on_answer: Callable[[int, ForgeComment], None] | None = None
 
-    async def sync(
-        self, thread: ForgeThread, tasks: Sequence[Task], comments: Sequence[ForgeComment]
-    ) -> list[ForgeComment]:
+    async def sync(self, number: int, tasks: Sequence[Task], comments: Sequence[ForgeComment]) -> list[ForgeComment]:
         """Settle the thread's open question, and post the next one of `tasks`. Return the comments that are no answers.
 
         The caller must hold the poller's pass lock.
@@ -83,14 +81,14 @@ class QuestionMirror:
             task = await self._find_asker(comment)
             if not task:
                 continue
-            if ending := await self._settle(thread, task, own_key(comment), comments[index + 1 :]):
+            if ending := await self._settle(number, task, own_key(comment), comments[index + 1 :]):
                 question, _, _ = comment.body.rstrip().rpartition("\n")
                 body = f"{question}\n{ending}"
                 comments[index] = await self.forge.edit_comment(comment.id, body)
             else:
                 is_waiting = True
         if not is_waiting:
-            await self._post_next(thread, tasks, comments)
+            await self._post_next(number, tasks, comments)
         return without_answers(comments)
 
     async def _find_asker(self, comment: ForgeComment) -> Task | None:
@@ -106,7 +104,7 @@ class QuestionMirror:
         is_from_this_server = change_id_of(task.id, task.created_at) == key["change"]
         return task if is_from_this_server else None
 
-    async def _settle(self, thread: ForgeThread, task: Task, key: str, later: Sequence[ForgeComment]) -> str:
+    async def _settle(self, number: int, task: Task, key: str, later: Sequence[ForgeComment]) -> str:
         """Answer a question with the first reply. Return the comment's new last line, or '' while it is open."""
         is_open = public_question_key(task) == key
         reply = next(filter(to_task_comment, later), None)
@@ -115,7 +113,7 @@ class QuestionMirror:
         # The task has the reply already if a worker was killed before it could edit the comment.
         if reply and (await self._answer(task, reply) if is_open else _has_received(task, reply)):
             if self.on_answer:
-                self.on_answer(thread, reply)
+                self.on_answer(number, reply)
             return f"_Answered by `{reply.author.login}` below._ <!-- answer:{comment_key(reply)} -->"
         if task.status == "cancelled":
             return "_The task was cancelled, so this needs no answer._"
@@ -130,7 +128,7 @@ class QuestionMirror:
             return _has_received(await self.server.task.get(task.id), reply)
         return True
 
-    async def _post_next(self, thread: ForgeThread, tasks: Sequence[Task], comments: Sequence[ForgeComment]) -> None:
+    async def _post_next(self, number: int, tasks: Sequence[Task], comments: Sequence[ForgeComment]) -> None:
         for task in tasks:
             key = public_question_key(task)
             if task.question and key and not find_own(comments, key):
@@ -139,7 +137,7 @@ class QuestionMirror:
                 if task.question.kind in {"partial", "no report"} and read_metadata(task).worktree:
                     paragraphs.append(KEPT_WORK.format(task.id))
                 paragraphs.append(f"{INVITATION} {OPEN_MARKER}")
-                await write_comment(self.forge, thread, key, "\n\n".join(paragraphs))
+                await write_comment(self.forge, number, key, "\n\n".join(paragraphs))
                 return
 
 

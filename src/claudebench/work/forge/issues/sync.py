@@ -16,7 +16,7 @@ from claudebench.base.identity import OWNER
 from claudebench.client.records.issue import IssueUpdate, describe_ended_task
 from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, count_noun
-from claudebench.work.forge.api.model import ForgeError, ForgeThread
+from claudebench.work.forge.api.model import ForgeError
 from claudebench.work.forge.issues.importing import import_issue
 from claudebench.work.forge.issues.questions import QuestionMirror, public_question_key
 from claudebench.work.forge.issues.records import find_by_number, find_issues, list_open_issues
@@ -249,8 +249,7 @@ class IssueSync:
     async def _sync_thread(self, issue: ForgeIssue, asking: list[Task]) -> list[ForgeComment]:
         if not issue.comment_count and not asking:
             return []
-        thread = ForgeThread(issue.number)
-        return await self._questions.sync(thread, asking, await self._forge.list_comments(thread))
+        return await self._questions.sync(issue.number, asking, await self._forge.list_comments(issue.number))
 
     async def _withdraw(
         self,
@@ -317,8 +316,8 @@ class IssueSync:
     def _report(self, subject: str, kind: ProgressKind, text: str) -> None:
         self._emit(ProgressEvent(kind, text, subject=subject))
 
-    def _report_answer(self, thread: ForgeThread, reply: ForgeComment) -> None:
-        self._report(f"#{thread.number}", ProgressKind.ANSWERED, f"by {reply.author.login}")
+    def _report_answer(self, number: int, reply: ForgeComment) -> None:
+        self._report(f"#{number}", ProgressKind.ANSWERED, f"by {reply.author.login}")
 
     def _note(self, number: int, kind: ProgressKind, text: str) -> None:
         """Report a lasting condition of an issue once."""

@@ -80,7 +80,7 @@ async def record_end(tracked: TrackedPull, pull: ForgePullRequest) -> None:
 async def _record_merged(tracked: TrackedPull, head: str, merge_commit: str) -> None:
     await tracked.recheck.stop()
     with suppress(ForgeListTooLong):
-        if find_own(await tracked.forge.list_comments(tracked.thread), STATUS_KEY):
+        if find_own(await tracked.forge.list_comments(tracked.record.number), STATUS_KEY):
             await _write_last_status(tracked, "Merged. Further comments do not reach the agent.")
     revisions = await tracked.branches.read_merged_revisions(tracked.record, head)
     seen = replace(tracked.record, state=PullRequestState.MERGED, head=head, reason="")
@@ -99,7 +99,7 @@ async def _record_closed(tracked: TrackedPull, reason: str) -> None:
 
 async def _write_last_status(tracked: TrackedPull, text: str) -> None:
     try:
-        await write_comment(tracked.forge, tracked.thread, STATUS_KEY, f"**ClaudeBench:** {text}")
+        await write_comment(tracked.forge, tracked.record.number, STATUS_KEY, f"**ClaudeBench:** {text}")
     except ForgeError as error:
         if error.is_temporary:  # any other refusal, as in a locked conversation, must not keep the record open
             raise

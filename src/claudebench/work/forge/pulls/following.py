@@ -130,10 +130,12 @@ class OpenPullPass:
     async def _read_conversation(self) -> list[ForgeComment]:
         """Return the comments that answer no question. Questions appear here as well as on the issue."""
         tracked = self._tracked
-        comments = await self._forge.list_comments(tracked.thread)
+        comments = await self._forge.list_comments(tracked.record.number)
         unfinished = [change.task_id for change in self._view.records.values() if change.task_id and not change.is_done]
         tasks = [await self._read_task(task_id) for task_id in unfinished]
-        return await QuestionMirror(self._forge, tracked.server, tracked.mask).sync(tracked.thread, tasks, comments)
+        return await QuestionMirror(self._forge, tracked.server, tracked.mask).sync(
+            tracked.record.number, tasks, comments
+        )
 
     async def _collect_ci(self, ci: CiResult) -> None:
         tracked = self._tracked

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from claudebench.client.records.pull_request import PULL_BRANCH_PREFIX, OpeningStep, PullRequestState
 from claudebench.work.forge.api.comments import write_comment
-from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.pulls.branches import BranchState
 from claudebench.work.forge.pulls.ending import close_unwanted, is_cancelled
 from claudebench.work.forge.pulls.following import follow_pull_request
@@ -77,8 +76,7 @@ async def close_duplicates(forge: Forge, recorded: Collection[int]) -> None:
     for pull in pulls:
         original = originals.get((pull.branch, pull.target))
         if original and original != pull.number:
-            thread = ForgeThread(pull.number)
-            await write_comment(forge, thread, "duplicate", f"Closed as a duplicate of #{original}.")
+            await write_comment(forge, pull.number, "duplicate", f"Closed as a duplicate of #{original}.")
             await forge.close_pull_request(pull.number)
 
 

@@ -34,7 +34,7 @@ async def post_reply(tracked: TrackedPull, comments: Sequence[ForgeComment]) -> 
     key = f"reply/{record.reply_key}"
     if record.reply and not find_own(comments, key):
         text = f"**The agent has changed nothing.** It replied:\n\n{to_markdown(tracked.mask(record.reply))}"
-        await write_comment(tracked.forge, tracked.thread, key, text)
+        await write_comment(tracked.forge, tracked.record.number, key, text)
 
 
 async def post_revision_reply(tracked: TrackedPull, task: Task, comments: Sequence[ForgeComment]) -> None:
@@ -45,7 +45,7 @@ async def post_revision_reply(tracked: TrackedPull, task: Task, comments: Sequen
     key = f"reply/{result.commit[:12]}"
     if not find_own(comments, key):
         text = f"**The agent has revised this.** It replied:\n\n{to_markdown(tracked.mask(result.reply))}"
-        await write_comment(tracked.forge, tracked.thread, key, text)
+        await write_comment(tracked.forge, tracked.record.number, key, text)
 
 
 async def update_status(
@@ -59,7 +59,7 @@ async def update_status(
     heading = f"**ClaudeBench:** {_describe_progress(tracked, task)}"
     text = "\n\n".join(filter(None, [heading, _count_feedback(record.delivered), *notes]))
     if not existing or existing.body.partition("\n")[2].split() != text.split():
-        await write_comment(tracked.forge, tracked.thread, STATUS_KEY, text)
+        await write_comment(tracked.forge, tracked.record.number, STATUS_KEY, text)
 
 
 def _describe_progress(tracked: TrackedPull, task: Task) -> str:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from claudebench.client.records.change import CodeChange
 from claudebench.client.records.pull_request import AUTOMATIC_ROUNDS_MAX, OpeningStep
 from claudebench.errors import NotFound, Stale
-from claudebench.work.forge.api.model import ForgeThread
 from claudebench.work.forge.pulls.description import DescribedChange, describe_changes
 from claudebench.work.forge.pulls.failures import combine_feedback, describe_verdict
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
@@ -65,11 +64,6 @@ class TrackedPull:
     def records(self) -> PullRequestRecords:
         """The client of the server's records."""
         return PullRequestRecords(self.server)
-
-    @property
-    def thread(self) -> ForgeThread:
-        """The pull request's conversation."""
-        return ForgeThread(self.record.number)
 
     @property
     def name(self) -> str:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from claudebench.client.records.change import LINE_COMMENT_TEXT_MAX
+from claudebench.client.records.change import IDS_MAX, LINE_COMMENT_TEXT_MAX
 from claudebench.client.records.pull_request import (
     FAILED_RUNS_MAX,
     FEEDBACK_BYTES_MAX,
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from claudebench.client.records.change import LineComment
     from claudebench.client.records.pull_request import FeedbackResult, PullRequestFeedback
 
-IDS_MAX = 1_000  # in one call
 COMMENTS_MAX = 1_000
 COMMENTS_BYTES_MAX = 200_000  # so that the request stays below the server's limit
 PLACE_BYTES_MAX = 4_000  # of a comment's path, and also of its code

@@ -22,7 +22,7 @@ from claudebench.work.merge_queue.pull_branch.history import BranchHistory, Tria
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
 from claudebench.work.merge_queue.refs import SeriesBlocked, SeriesEnded
-from claudebench.work.merge_queue.series import NewRevision, RevisionsRefused, Series
+from claudebench.work.merge_queue.series import RevisionsRefused, RevisionSubmission, Series
 from claudebench.work.merge_queue.view import SeriesChange, SeriesView, WorkBase
 
 if TYPE_CHECKING:
@@ -215,12 +215,12 @@ class PullSeries(Series):
             await self.records.record([_with_own_commits(outcome, change, own_ids)])
         return await self.read()
 
-    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
+    async def publish(self, view: SeriesView, checked: CheckedSeries, new: Sequence[RevisionSubmission] = ()) -> None:
         """Push the tree that has passed, as `Series.publish` describes. `checked` has only the new revisions."""
         assert isinstance(view, PullBranchView)
         self._repository.checker.on_pass(checked.check)
         trial = view.trial
-        new_by_id = {revision.claim.id: revision for revision in new}
+        new_by_id = {revision.change_id: revision for revision in new}
         follow_ups = {change_id: revision.follow_up_message for change_id, revision in new_by_id.items()}
         if view.has_only_own_commits:
             written = await self.history.rebase(trial, checked.commits, follow_ups)

@@ -210,7 +210,7 @@ class ProjectChooser:
         if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
             self._project = replace(self._project, sandbox=options.is_sandboxed)
         self._repository = open_repository(Worktrees(checkout, self._project))
-        self._landing = LandingSeries(self._repository, client, view.emit)  # only for reading
+        self._landing = LandingSeries(self._repository, client, view.emit, client)  # only for reading
         self._diagnosis = SandboxDiagnosis(self._repository, dialogue)
         self._network = NetworkChoice(self._repository, dialogue, takes_issues=options.takes_issues)
         self._differences = DifferenceChoice(self._repository, dialogue)
