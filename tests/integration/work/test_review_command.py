@@ -160,9 +160,9 @@ async def test_a_merge_asks_about_a_revision_that_was_not_shown(morning: Morning
 
 
 async def test_a_terminal_gets_the_question(morning: Morning) -> None:
-    """The default answer merges nothing, and `y` merges."""
-    await morning.work("touch a")
-    for answer, files in [(b"\n", []), (b"y\n", ["a"])]:
+    """It names every change. The default answer merges nothing, and `y` merges."""
+    await morning.work(*(f"touch {name}" for name in "abcdef"))
+    for answer, files in [(b"\n", []), (b"y\n", list("abcdef"))]:
         controller, terminal = pty.openpty()
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "claudebench", "review", "merge",
@@ -174,7 +174,7 @@ async def test_a_terminal_gets_the_question(morning: Morning) -> None:
         os.close(terminal)
         os.close(controller)
 
-        assert "Merge t-1 into main? [y/N]" in printed
+        assert "Merge t-1, t-2, t-3, t-4, t-5 and t-6 into main? [y/N]" in printed
         assert morning.files("main") == files
 
 

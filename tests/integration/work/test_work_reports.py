@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.support.git import git
+from tests.support.git import commit_files, git
 
 from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.model import LANDED
@@ -96,3 +96,22 @@ async def test_a_dropped_change_leaves_no_message_or_note(backlog: Backlog) -> N
 
     assert read_message(backlog) == "Change the shop"
     assert "note" not in (await backlog.change("t-1"))["details"]
+
+
+async def test_review_warns_of_a_skipped_hook_but_not_of_a_note(backlog: Backlog) -> None:
+    """The summary and the merge both name the hook, and only the hook gets the mark of a warning."""
+    commit_files(backlog.shop, {".husky/pre-commit": "false"})  # husky is not installed
+    await backlog.add(f"touch units; {REPORT} --note Routine")
+    await backlog.work()
+
+    skipped = "the pre-commit hook (husky) was skipped"
+    assert skipped in (await backlog.review()).out
+    assert {f"t-1 ! {skipped}", "t-1 note: Routine"} <= set((await backlog.review("merge", "--yes")).err.splitlines())
+
+
+async def test_review_shows_that_a_waiting_change_was_refused(backlog: Backlog) -> None:
+    """The agent's own report need not mention the failed check."""
+    await backlog.add("if again; then report partial 'Almost done'; else touch bad; fi")
+    await backlog.work()
+
+    assert "its last revision was refused by" in (await backlog.review()).out

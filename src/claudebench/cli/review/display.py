@@ -107,8 +107,10 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     if item.detail:
         details.append(item.detail)
     check_error = last_line(change.check.output)
-    if item.status is ChangeStatus.FAILED and change.check.has_failed and check_error not in item.detail:
-        details.append(check_error)
+    has_newer_revision = item.status in {ChangeStatus.QUEUED, ChangeStatus.CHECKING}
+    is_in_error = item.status is ChangeStatus.FAILED and check_error in item.detail
+    if change.check.has_failed and not has_newer_revision and not is_in_error:
+        details.append(f"its last revision was refused by `{change.check.command}`: {check_error}")
     details += [*item.notes, *item.check_caveats]
     if item.worktree:
         state = "in progress" if item.task_status == "in_progress" else "work is kept"

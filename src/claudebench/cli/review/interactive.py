@@ -13,8 +13,7 @@ from claudebench.cli.caller import current_user_name
 from claudebench.cli.issue_import import ask_for_approval
 from claudebench.cli.review import display, git_programs, results
 from claudebench.cli.review.comments import RejectionDraft
-from claudebench.errors import ClaudeBenchError, Conflict
-from claudebench.work.model import list_names
+from claudebench.errors import ClaudeBenchError, Conflict, join_names
 from claudebench.work.review import decisions, overview
 from claudebench.work.review.status import ChangeStatus
 
@@ -221,7 +220,7 @@ class InteractiveReview:
         output.print_text("")
         output.print_rows([line] for line in results.warn_of_merge(forecast))
         chosen = [change.name for change in forecast.proposal.changes]
-        if chosen and click.confirm(f"Merge {list_names(chosen)} into {series.repository.project.target}?"):
+        if chosen and click.confirm(f"Merge {join_names(chosen)} into {series.repository.project.target}?"):
             self._review.carry_out_merge(series, forecast)
         else:
             output.print_text("Your approvals are kept. To merge later, type: claudebench review merge")

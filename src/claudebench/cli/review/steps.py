@@ -20,7 +20,7 @@ from claudebench.cli.review import display, git_programs, results
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import to_utf8
-from claudebench.errors import Conflict, SettingsError
+from claudebench.errors import Conflict, SettingsError, join_names
 from claudebench.work.commit_message import read_draft
 from claudebench.work.git.command import GitError
 from claudebench.work.git.failures import explain_failure
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.review.repository import ReviewedSeries
+
+WITHOUT_SANDBOX = "this command runs agents' code only in the sandbox, so remove the cause. Git can merge without it"
 
 
 class ReviewProgress:
@@ -86,7 +88,7 @@ class ReviewProgress:
 def announce_sandbox(repository: Repository, server_url: str) -> None:
     """Say so if the repository's programs run in the sandbox. Raises `SettingsError` if it cannot start."""
     if repository.project.sandbox:
-        require_sandbox(repository.project, repository.checkout.main)
+        require_sandbox(repository.project, repository.checkout.main, advice=WITHOUT_SANDBOX)
         connect_sandboxes(server_url)
         output.print_note(describe_sandbox(repository.project))
 
@@ -188,13 +190,13 @@ class TerminalReview:
         series = self.read_series()
         forecast = self.run(decisions.foresee_merge(self.client, series, names))
         chosen = [change.name for change in forecast.proposal.changes]
-        for name, warnings in forecast.warnings.items():
-            for warning in warnings:
-                output.print_note(f"{name} ! {output.format_cell(warning)}")
+        for name, remarks in forecast.remarks.items():
+            for remark in remarks:
+                output.print_note(f"{name} {output.format_cell(remark)}")
         if forecast.unapproved:
             output.print_note(f"only approved changes are merged, so this leaves out {list_names(forecast.unapproved)}")
         if chosen and not yes:
-            question = f"Merge {list_names(chosen)} into {series.repository.project.target}?"
+            question = f"Merge {join_names(chosen)} into {series.repository.project.target}?"
             _confirm(list(results.warn_of_merge(forecast)), question, "Nothing was merged")
         self.carry_out_merge(series, forecast)
         items = [] if chosen else overview.list_items(self.client, series)

@@ -152,6 +152,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         has_tests: whether a known test runner reported at least one test, anywhere in the output.
         batch: the tasks that were checked together, if there were several. Only their combined result was checked.
         hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
+        skipped_hooks: the project's other commit hooks. They were switched off, or their tools were missing.
         is_hook: whether a commit hook ran instead of the check. `command` is then the hook's title.
         log_id: after a failure, identifies the whole output in the clone where it ran.
         ci: for a landed change, how the check differs from the project's CI.
@@ -171,6 +172,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     log_id: str = ""
     ci: CiCoverage | None = None
     rewritten: list[str] = []
+    skipped_hooks: list[str] = []
 
     def __post_init__(self) -> None:
         if self.command.startswith(old_sentences.HOOK_TITLES):
@@ -191,6 +193,11 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         """A warning about the `rewritten` files, or ''."""
         names = ", ".join(self.rewritten)
         return f"the check rewrites {names}, so it has not tested what the change wrote there" if names else ""
+
+    @property
+    def hook_caveats(self) -> list[str]:
+        """A warning about each of the `skipped_hooks`."""
+        return [f"the {hook} was skipped" for hook in self.skipped_hooks]
 
     @property
     def failed_run(self) -> FailedRun:

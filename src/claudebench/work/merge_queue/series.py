@@ -67,6 +67,7 @@ class RevisionSubmission:
     author: ChangeAuthor = ChangeAuthor()  # noqa: RUF009 - it is immutable
     remarks: ReviewRemarks = ReviewRemarks()  # noqa: RUF009 - it is immutable
     hooks: tuple[str, ...] = ()
+    skipped_hooks: tuple[str, ...] = ()
     shown_conflicts: Collection[str] = ()
     is_repair: bool = False
     is_reworded: bool = False
@@ -216,5 +217,5 @@ class Series(ABC):
     async def _describe_new(
         self, change: SeriesChange, check: CheckResult, revision: RevisionSubmission
     ) -> ChangeOutcome:
-        check = replace(check, hooks=list(revision.hooks))
+        check = replace(check, hooks=list(revision.hooks), skipped_hooks=list(revision.skipped_hooks))
         return await self._repository.describe_landing(change, check, revision.author, revision.remarks)

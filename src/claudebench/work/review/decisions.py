@@ -119,7 +119,7 @@ class MergeForecast(NamedTuple):
 
     proposal: target.MergeProposal
     unshown: list[SeriesChange]
-    warnings: dict[str, list[str]]  # by the name of the change
+    remarks: dict[str, list[str]]  # by the name of the change
     unapproved: list[str]
 
 
@@ -367,8 +367,8 @@ async def foresee_merge(client: Client, series: ReviewedSeries, names: Sequence[
     proposal = await series.merger.propose(view, change_ids)
     unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
     unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
-    warnings = {change.name: await _list_warnings(series, change) for change in proposal.changes}
-    return MergeForecast(proposal, unshown, warnings, unapproved)
+    remarks = {change.name: await _list_remarks(series, change) for change in proposal.changes}
+    return MergeForecast(proposal, unshown, remarks, unapproved)
 
 
 async def choose_for_preview(client: Client, series: ReviewedSeries, names: Sequence[str]) -> PreviewSource:
@@ -399,13 +399,15 @@ def _list_mergeable(series: ReviewedSeries) -> list[SeriesChange]:
     return [change for change in series.unmerged.values() if not series.merger.is_merged_elsewhere(change)]
 
 
-async def _list_warnings(series: ReviewedSeries, change: SeriesChange) -> list[str]:
-    """Return a change's risks, its agent's note and its refused calls."""
-    warnings = (await series.repository.describe(change)).warnings
+async def _list_remarks(series: ReviewedSeries, change: SeriesChange) -> list[str]:
+    """Return the lines about a change that a merge repeats. Its warnings begin with `!`, and its agent's note not."""
+    risks = (await series.repository.describe(change)).warnings
     stored = await series.landing.records.read_details(change.id) or CodeChange()
+    warnings = [*risks, *stored.check.hook_caveats, *(f"refused call: {call}" for call in stored.refused_calls)]
+    remarks = [f"! {warning}" for warning in warnings]
     if stored.note:
-        warnings.append(f"note: {' '.join(stored.note.split())}")
-    return [*warnings, *(f"refused call: {call}" for call in stored.refused_calls)]
+        remarks.append(f"note: {' '.join(stored.note.split())}")
+    return remarks
 
 
 async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> ReviewMerge:

@@ -162,25 +162,26 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
 
     @property
     def check_notes(self) -> list[str]:
-        """The facts that strengthen or weaken a passed check."""
-        if not self.change or self.change.check.state != "passed":
+        """The facts that strengthen or weaken a landing's check."""
+        if not self.change:
             return []
         check = self.change.check
-        notes = [*(f"the {hook} passed too" for hook in check.hooks), *self.check_caveats]
-        return [*notes, check.ci_note] if check.ci_note else notes
+        notes = [f"the {hook} passed too" for hook in check.hooks if check.state == "passed"]
+        return [*notes, *self.check_caveats, *filter(None, [check.ci_note])]
 
     @property
     def check_caveats(self) -> list[str]:
-        """The facts that weaken a passed check."""
-        if not self.change or self.change.check.state != "passed":
+        """The facts that weaken a landing's check."""
+        if not self.change:
             return []
-        notes = []
-        if batch := self.change.check.batch:
-            notes.append(f"landed in a batch of {len(batch)}, checked as a whole")
-        if self.change.check.flaky_output:
+        check = self.change.check
+        notes = check.hook_caveats
+        if check.batch and check.state == "passed":
+            notes.append(f"landed in a batch of {len(check.batch)}, checked as a whole")
+        if check.flaky_output:
             notes.append("the check passed at the second try")
-        if self.change.check.rewritten:
-            notes.append(self.change.check.rewrite_note)
+        if check.rewritten:
+            notes.append(check.rewrite_note)
         return notes
 
     @property

@@ -390,6 +390,7 @@ class TaskRounds:
             author=self._evicted_author or self._state.author,
             remarks=self._state.remarks,
             hooks=self._hook_titles,
+            skipped_hooks=await attempt.hooks.list_skipped(self._hook_titles),
             shown_conflicts=self._state.shown_conflicts,
             is_repair=bool(self._contested),
             is_reworded=self._state.is_reworded,

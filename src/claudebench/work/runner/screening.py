@@ -53,6 +53,8 @@ async def describe_unfinished(attempt: CodingAttempt, state: RoundState, snapsho
     """Return the details of work that was not submitted, without the diff if it has findings or has had them."""
     change = attempt.change
     details = await attempt.describe_work(snapshot, state)
+    if change.details and change.details.check.has_failed:  # the agent's report need not mention that
+        details.check = change.details.check
     if change.findings or await attempt.repository.screener.screen(*snapshot, state.message, change.allowed):
         _withhold_diff(details)
     return details

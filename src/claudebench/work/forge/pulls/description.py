@@ -120,6 +120,7 @@ def _describe_check(changes: Sequence[DescribedChange]) -> str:
 def _describe_warnings(changes: Sequence[DescribedChange], issue: str) -> str:
     warnings = [warning for change in changes for warning in change.details.warnings]
     warnings += [change.details.check.rewrite_note for change in changes if change.details.check.rewritten]
+    warnings += [caveat for change in changes for caveat in change.details.check.hook_caveats]
     referenced = {match["issue"] for change in changes for match in CLOSING_REFERENCE.finditer(change.message)}
     if others := sorted(referenced - {issue}):
         warnings.append(f"A commit message can close issues at the merge: {', '.join(others[:WARNINGS_SHOWN])}")

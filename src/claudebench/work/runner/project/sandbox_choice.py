@@ -106,10 +106,10 @@ async def is_work_sandboxed(directory: Path) -> bool:
     return bool(settings.sandbox)
 
 
-def require_sandbox(settings: SandboxSettings, main_checkout: Path) -> None:
+def require_sandbox(settings: SandboxSettings, main_checkout: Path, advice: str = HOW_TO_LEAVE) -> None:
     """Raise `SettingsError` with the remedy, unless a sandbox can start with these settings."""
     if problem := find_sandbox_problem():
-        raise SettingsError(f"the sandbox cannot start: {problem} · {HOW_TO_LEAVE}")
+        raise SettingsError(f"the sandbox cannot start: {problem} · {advice}")
     _require_valid_lists(settings, main_checkout)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from itertools import filterfalse
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import join_names
@@ -12,14 +13,14 @@ from claudebench.work.programs.sandbox.git_view import VISIBLE_REFS
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.worktrees.directory import plan_tools
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
-from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, PRE_COMMIT, find_hooks
+from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, PRE_COMMIT, find_hooks, is_switched_off
 from claudebench.work.worktrees.hooks.file_versions import update_unedited
 from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused, StagedCommit
 from claudebench.work.worktrees.sandbox_advice import LAST_RESORT, find_withheld
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
     from pathlib import Path
 
     from claudebench.base.machine.project import Project
@@ -56,9 +57,8 @@ class CommitHooks:
 
     async def find(self, worktree: Path) -> list[CommitHook]:
         """Return the hooks that can run with a worktree's tools. Announce them, and the others, once."""
-        settings = await self._read_user_settings()
         hooks = []
-        for hook in find_hooks(self._checkout, settings.get("core.hookspath", "")):
+        for hook in filterfalse(is_switched_off, await self._list_configured()):
             found = [shutil.which(program, path=self._search_path(worktree)) for program in hook.programs]
             if not hook.programs or any(found):
                 hooks.append(hook)
@@ -76,9 +76,11 @@ class CommitHooks:
         """Return the titles of the hooks that are not among a worktree's `hooks`, but could run in another one."""
         if self._found <= {hook.title for hook in hooks}:
             return []
-        settings = await self._read_user_settings()
-        configured = find_hooks(self._checkout, settings.get("core.hookspath", ""))
-        return [hook.title for hook in configured if hook.title in self._found and hook not in hooks]
+        return [hook.title for hook in await self._list_configured() if hook.title in self._found and hook not in hooks]
+
+    async def list_skipped(self, titles_run: Collection[str]) -> tuple[str, ...]:
+        """Return the titles of the project's hooks that have not run."""
+        return tuple(hook.title for hook in await self._list_configured() if hook.title not in titles_run)
 
     async def run(
         self, hooks: list[CommitHook], files: WorktreeDirectory, revision: Revision, on_output: Callable[[bytes], None]
@@ -122,8 +124,7 @@ class CommitHooks:
 
     async def has_message_hook(self) -> bool:
         """Return whether the checkout has a `commit-msg` hook. Its tools may be missing."""
-        settings = await self._read_user_settings()
-        return any(hook.name == COMMIT_MSG for hook in find_hooks(self._checkout, settings.get("core.hookspath", "")))
+        return any(hook.name == COMMIT_MSG and not is_switched_off(hook) for hook in await self._list_configured())
 
     async def explain(self, error: CommitHookBroken, files: WorktreeDirectory) -> str:
         """Return the message about a broken hook. If it ran in a sandbox, add what the sandbox withholds."""
@@ -145,6 +146,10 @@ class CommitHooks:
         roots = dict.fromkeys([worktree, worktree / self._project.directory])
         folders = [str(root / folder) for root in roots for folder in TOOL_FOLDERS]
         return os.pathsep.join([*folders, *os.get_exec_path(plan_tools(self._checkout, worktree).environment)])
+
+    async def _list_configured(self) -> list[CommitHook]:
+        settings = await self._read_user_settings()
+        return find_hooks(self._checkout, settings.get("core.hookspath", ""))
 
     async def _read_user_settings(self) -> dict[str, str]:
         """Return the user's identity and `core.hookspath`. They are cached, so that a task costs no process."""

@@ -75,7 +75,7 @@ def find_hooks(checkout: Checkout, hooks_path: str) -> list[CommitHook]:
             hooks.append(installed._replace(file=directory / name))
         if is_global or not installed:
             hooks.append(_find_configured(checkout.top, name))
-    return [hook for hook in hooks if hook and not _is_switched_off(hook)]
+    return [hook for hook in hooks if hook]
 
 
 def path_in_checkout(checkout: Checkout, path: Path) -> str:
@@ -95,7 +95,8 @@ def read_package_hooks(package_json: str) -> dict[str, object]:
     return {}
 
 
-def _is_switched_off(hook: CommitHook) -> bool:
+def is_switched_off(hook: CommitHook) -> bool:
+    """Return whether a variable such as `SKIP` or `HUSKY` switches a hook off."""
     variables = {f"{name}={value}" for name, value in os.environ.items()}
     skipped = os.environ.get("SKIP", "").replace(",", " ").split()
     return hook.name in skipped or not variables.isdisjoint(OFF_SWITCHES.get(hook.source, ()))
