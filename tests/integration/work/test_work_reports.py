@@ -36,6 +36,19 @@ async def test_a_correction_keeps_the_message(backlog: Backlog, first: str) -> N
     assert (await backlog.change("t-1"))["details"]["note"] == "I renamed it, as you asked."
 
 
+async def test_a_revision_does_not_keep_the_rejected_note(backlog: Backlog) -> None:
+    """The note was about work that the revision has replaced."""
+    await backlog.add(
+        f"if rejected; then touch tests; report completed; else touch units; {REPORT} --note Untested; fi"
+    )
+    await backlog.work()
+    await backlog.reject("t-1")
+
+    await backlog.work()
+
+    assert "note" not in (await backlog.change("t-1"))["details"]
+
+
 async def test_a_repair_adds_to_the_note(backlog: Backlog) -> None:
     """The reviewer has not seen the first note, so the second does not replace it. Neither is in the commit."""
     repair = "rm bad; report completed --note 'One test is slow'"

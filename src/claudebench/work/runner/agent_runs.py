@@ -126,7 +126,8 @@ async def _record_report(
     if report.outcome in {"completed", "split"}:
         state.summary = ""
         has_user_read_note = state.phase is RoundPhase.WRITE and state.rejections != attempt.change.rejections
-        if text and has_user_read_note:
+        # A failed job or a conflict also returns a pull request, perhaps before anybody has read the note.
+        if has_user_read_note and (text or report.reply or not is_pull_series(attempt.change.series)):
             state.note = ""
         state.add_note(text)
     else:  # this describes an unfinished state, so the next report replaces it
