@@ -329,10 +329,10 @@ class TreeChecker:
             try:
                 # Two processes could each hold one worktree, and wait for the other's at the start line.
                 await held.enter_async_context(queue_up(self._trial_queue))
-                runs = await self._run_pairs(commit)
+                pair = await self._run_pairs(commit)
             finally:
                 self._is_trying = False
-            if limit := await self._judge_trial(commit, runs, alone_s=self.usual_s or result.seconds):
+            if limit := await self._judge_trial(commit, pair, alone_s=self.usual_s or result.seconds):
                 self._is_trial_in_doubt = False
                 self._failed_in_overlap.clear()
                 if limit != self.limits.read():
@@ -340,7 +340,7 @@ class TreeChecker:
                     self._emit(ProgressEvent(ProgressKind.PARALLEL_CHECKS, limit.describe()))
 
     async def _run_pairs(self, commit: str) -> list[CheckRun]:
-        """Run the check twice at once. If the two runs differ, do it again, and return all four."""
+        """Run the check twice at once. If the two runs differ, do it again. Return the last two."""
         async with self._slots.take(2) as slots:
             first, second = await self._run_pair(commit, slots)
             shorter_s, longer_s = sorted([first.result.seconds, second.result.seconds])
@@ -348,7 +348,7 @@ class TreeChecker:
             is_uneven = not first.result.has_failed and longer_s > max(CROWDED * shorter_s, shorter_s + UNEVEN_S)
             may_be_flaky = first.result.has_failed != second.result.has_failed
             if is_uneven or may_be_flaky:
-                return [first, second, *await self._run_pair(commit, slots)]
+                return await self._run_pair(commit, slots)
             return [first, second]
 
     async def _run_pair(self, commit: str, slots: list[int]) -> list[CheckRun]:
@@ -362,22 +362,22 @@ class TreeChecker:
 
         return await gather_all(*map(run_in, slots))
 
-    async def _judge_trial(self, commit: str, runs: list[CheckRun], *, alone_s: float) -> CheckLimit | None:
-        """Return what the runs of a trial show. Return None if the commit no longer passes at all."""
-        passed = [run for run in runs if not run.result.has_failed]
-        if passed:
-            await self.save(commit, passed[-1])
-        else:
+    async def _judge_trial(self, commit: str, pair: list[CheckRun], *, alone_s: float) -> CheckLimit | None:
+        """Return what two runs at once show. Return None if the commit no longer passes at all."""
+        if all(run.result.has_failed for run in pair):
             request = CheckRequest(commit, "files that have passed, alone")
             async with self.take_slot(request, is_alone=True) as slot:
                 alone = await self.run(request, slot)
             await self.save(commit, alone)
             if alone.result.has_failed:
                 return None
-        last_pair = runs[-2:]
-        if any(run.result.has_failed for run in last_pair):
+            pair = await self._run_pairs(commit)  # an outage that has just ended explains the failures as well
+        passed = [run for run in pair if not run.result.has_failed]
+        if passed:
+            await self.save(commit, passed[-1])
+        if len(passed) < len(pair):
             return CheckLimit(OverlapEffect.FAILURE, checks=1)
-        faster = min(last_pair, key=lambda run: run.result.seconds)
+        faster = min(pair, key=lambda run: run.result.seconds)
         return limit_for_slowdown(alone_s, faster.result.seconds, faster.running)
 
 

@@ -44,12 +44,12 @@ class CheckLimit(msgspec.Struct, frozen=True):
 
     def describe(self) -> str:
         """Return a trial's result as a sentence for the user."""
-        number = "one check runs at a time" if self.checks == 1 else f"up to {self.checks} checks run at once"
+        number = "one check runs at a time" if self.checks == 1 else f"at most {self.checks} checks run at once"
         if self.effect is OverlapEffect.FAILURE:
             reason = "runs of the check break each other, for example through a shared test database"
             return f"{reason}, so {number}, and agents are asked not to run it · {TRY_AGAIN}"
         if self.effect is OverlapEffect.SLOWDOWN:
-            return f"runs of the check slow each other down, so {number} · {TRY_AGAIN}"
+            return f"in a trial, the check took longer beside other checks, so {number} · {TRY_AGAIN}"
         return f"the check can run side by side, so {number}"
 
 
