@@ -314,6 +314,7 @@ async def test_a_drop_only_closes_a_probably_merged_change(morning: Morning) -> 
     assert "review drop t-1` closes it, and your branch keeps it" in (await morning.review()).out
     assert "t-1 is closed" in (await morning.review("drop", "t-1")).out
     assert (await morning.statuses(), await morning.status("t-1")) == ({}, "completed")
+    assert "t-1    merged" in (await morning.review("t-1")).out
 
 
 async def test_unwanted_work_on_the_target_is_reported(morning: Morning) -> None:

@@ -240,6 +240,17 @@ async def test_rejection_reopens_any_task(ledger: Ledger, changes: ChangeLedger)
     assert await changes.claim_all() == tasks
 
 
+async def test_rejection_keeps_a_question_about_lost_work(ledger: Ledger, changes: ChangeLedger) -> None:
+    """Only an answer lets a task continue without a dropped change."""
+    base = await changes.landed()
+    dependent = await changes.queued(base)
+    await changes.drop(base)
+    await changes.reject(dependent)
+
+    assert (await ledger.get(dependent)).question
+    assert await changes.claim_all() == []
+
+
 async def test_evictions_in_any_order(ledger: Ledger, changes: ChangeLedger) -> None:
     """Evicted tasks run again in the order of their dependencies, and a repeated eviction reopens nothing."""
     for order in permutations(range(3)):
@@ -371,7 +382,7 @@ async def test_drop_of_work_in_the_target(ledger: Ledger, changes: ChangeLedger)
     n = await changes.landed()
     dependent = await ledger.create(depends_on=[n])
     await changes.report(n, "probably_merged")
-    assert (await changes.drop(n)).state == "dropped"
+    assert (await changes.drop(n)).state == "merged"
     assert (await ledger.get(n)).status == "completed"
     assert await changes.claim_all() == [dependent]
 

@@ -332,7 +332,7 @@ async def drop(
     )
     result = ReviewDrop(
         id=change.name,
-        branch=record.saved_branch,
+        branch=record.saved_branch or (change.record.saved_branch if change.record else ""),
         only_closed=forecast.only_closes,
         dependents=forecast.dependents,
         pull_request=forecast.pull_request or msgspec.UNSET,

@@ -136,8 +136,8 @@ async def drop(request: model.ChangeDropRequest, context: Context, changes: Chan
     """Keep a change from being merged, and cancel its task.
 
     Each unfinished dependent gets a question: answer it to continue without the change, or cancel that task.
-    A change that is probably merged is only closed, and its task stays completed. With `digest`, a completed task
-    is cancelled only when an executor has found that the user has not merged the change by hand.
+    A change that is probably merged is recorded as merged, and its task stays completed. With `digest`, a
+    completed task is cancelled only when an executor has found that the user has not merged the change by hand.
     """
     return context.record_change(await changes.drop(context.origin(request.instance_id or ""), request))
 

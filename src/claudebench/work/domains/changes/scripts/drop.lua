@@ -43,11 +43,16 @@ if p and p.n == t.n and has_unmerged_work(p) then
 end
 local is_task_ended = not t or finished(t)
 if is_closed_change(c) and is_task_ended then return {last_position(), cmsgpack.pack(c)} end
--- In these states the target has the work, so a completed task stays completed.
-local only_closes = c.state == 'probably_merged' or c.is_unaccepted
+if c.state == 'probably_merged' and is_task_ended then -- the user confirms the merge
+  c.merged_revision = c.landed_revision
+  enter_state(c, 'merged')
+  save_change(c)
+  return {emit_change(c, 'merged', c.landed_revision), cmsgpack.pack(c)}
+end
 -- A caller with a digest has seen only the record. Git may show that the user has merged the change by hand.
 local is_pending = decision.digest and is_in_series(c) and add_pending_drop(c)
-local keeps_task = not t or (only_closes and is_task_ended) or (is_pending and t.status == 'completed')
+-- The target has unaccepted work, so a completed task stays completed.
+local keeps_task = not t or (c.is_unaccepted and is_task_ended) or (is_pending and t.status == 'completed')
 if not keeps_task then drop_task(t) end
 drop_change(c, decision.reason)
 if t then delete_pull_if_empty(t) end
