@@ -346,8 +346,9 @@ async def test_unwanted_work_is_closed(polled: PolledShop, shop: BranchShop, hos
 
 
 async def test_another_base_pauses_it(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
-    """No feedback is delivered, and a merge into that branch does not count as merged."""
+    """No feedback is delivered, and after a merge into that branch, a dependent task asks."""
     await polled.open()
+    await shop.add("", dependsOn=["t-1"])
     hosted.commit("release", {"other": ""})
     hosted.call("PATCH", "/pulls/1", {"base": "release"})
     hosted.comment(1, "Rename it")
@@ -357,7 +358,8 @@ async def test_another_base_pauses_it(polled: PolledShop, shop: BranchShop, host
     hosted.merge(1)
     await polled.poll()
 
-    assert (await shop.record()).state == "closed"
+    assert ((await shop.record()).state, (await shop.get("t-1"))["status"]) == ("merged", "completed")
+    assert "another branch than main" in (await shop.get("t-2"))["question"]["text"]
 
 
 async def test_parts_share_a_pull_request(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:

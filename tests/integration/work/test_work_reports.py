@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.support.git import commit_files, git
+from tests.integration.repositories import commit_files
+from tests.support.git import git
 
 from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.model import LANDED

@@ -994,14 +994,15 @@ class AsyncPullRequestCommands(AsyncCommandGroup):
         step: OpeningStep | None = None, number: int | None = None, url: str | None = None, head: str | None = None,
         ci: Literal["failed", "needs_person", "none", "passed", "pending"] | None = None,
         is_approved: bool | None = None, merged_into: str | None = None,
-        merged_revisions: Mapping[str, int] | None = None, **options: Unpack[CallOptions],
+        merged_revisions: Mapping[str, int] | None = None, is_retargeted: bool | None = None,
+        **options: Unpack[CallOptions],
     ) -> PullRequestRecord:
         """Record what the forge shows of a pull request. A merge frees its dependents, and a close drops its changes.
         """
         return await self._run(
             "pull_request.record", PullRequestRecord, options, series=series, version=version, state=state,
             reason=reason, step=step, number=number, url=url, head=head, ci=ci, isApproved=is_approved,
-            mergedInto=merged_into, mergedRevisions=merged_revisions,
+            mergedInto=merged_into, mergedRevisions=merged_revisions, isRetargeted=is_retargeted,
         )
 
 

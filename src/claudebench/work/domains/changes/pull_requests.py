@@ -101,6 +101,7 @@ class PullRequestRecordRequest(ChangeRequest):
         Annotated[dict[str, RevisionNumber], Meta(max_length=IDS_MAX)] | None,
         Meta(description="For each change id, the latest revision that the merged head has"),
     ] = None
+    is_retargeted: Annotated[bool, Meta(description="It was merged into another branch, so its dependents ask")] = False
 
     def __post_init__(self) -> None:
         if self.state is PullRequestState.MERGED and self.merged_revisions is None:
@@ -180,7 +181,7 @@ class PullRequestStore:
         }
         seen["reason"] = masked(request.reason[:MESSAGE_MAX])[:REASON_MAX]
         arguments = (request.series, request.version, _pack(seen), request.merged_into, _pack(request.merged_revisions))
-        position, packed = await self.connection.change(RECORD, origin, *arguments)
+        position, packed = await self.connection.change(RECORD, origin, *arguments, int(request.is_retargeted))
         return Change(position.decode(), read_stored_pull_request(packed))
 
     async def deliver(self, origin: Origin, request: PullRequestDeliverRequest) -> Change[PullRequestDelivery]:

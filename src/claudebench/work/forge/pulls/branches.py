@@ -168,7 +168,8 @@ class PullRequestBranches:
         """Return the latest revision of each change that a pull request had when it was merged at `head`."""
         repository, series = await self.open_series(record)
         _, changes = await series.records.list_open(record.series)
-        await series.refs.read()
+        with suppress(SeriesBlocked):  # the forge retargets a pull request when its target is deleted
+            await series.refs.read()
         if not await series.history.has_commits(head):
             await series.refs.fetch_head(record.number)
         named = await read_merged_revisions(repository.git, head) if await series.history.has_commits(head) else {}

@@ -14,7 +14,6 @@ from claudebench.client.records.pull_request import PullRequestState
 from claudebench.work.forge.api.comments import find_own, write_comment
 from claudebench.work.forge.api.model import ForgeError, ForgeListTooLong
 from claudebench.work.forge.issues.records import find_issue
-from claudebench.work.forge.markdown import to_code
 from claudebench.work.forge.pulls.status import STATUS_KEY
 from claudebench.work.progress import ProgressKind
 
@@ -61,11 +60,8 @@ async def record_end(tracked: TrackedPull, pull: ForgePullRequest) -> None:
     """Record that a pull request was merged or closed on the forge."""
     record = tracked.record
     retry = f"claudebench task retry {record.task_id}"
-    if pull.state == "merged" and pull.target == record.target:
-        await _record_merged(tracked, pull.head, pull.merge_commit)
-    elif pull.state == "merged":  # dependent tasks must not start on a target that lacks the work
-        await _write_last_status(tracked, f"Merged, but not into {to_code(record.target)}, so its task is cancelled.")
-        await _record_closed(tracked, f"it was merged into {pull.target} instead of {record.target}")
+    if pull.state == "merged":
+        await _record_merged(tracked, pull.head, pull.merge_commit, is_retargeted=pull.target != record.target)
     elif squash := await tracked.branches.find_squash(record, pull.head):
         # A merge bot or a maintainer has pushed a commit of their own. A forge cannot mark that as merged.
         await _record_merged(tracked, pull.head, squash)
@@ -77,14 +73,16 @@ async def record_end(tracked: TrackedPull, pull: ForgePullRequest) -> None:
         await _record_closed(tracked, f"its work is dropped; to start again: {retry}")
 
 
-async def _record_merged(tracked: TrackedPull, head: str, merge_commit: str) -> None:
+async def _record_merged(tracked: TrackedPull, head: str, merge_commit: str, *, is_retargeted: bool = False) -> None:
     await tracked.recheck.stop()
     with suppress(ForgeListTooLong):
         if find_own(await tracked.forge.list_comments(tracked.record.number), STATUS_KEY):
             await _write_last_status(tracked, "Merged. Further comments do not reach the agent.")
     revisions = await tracked.branches.read_merged_revisions(tracked.record, head)
     seen = replace(tracked.record, state=PullRequestState.MERGED, head=head, reason="")
-    tracked.record = await tracked.records.record(seen, merged_into=merge_commit, merged_revisions=revisions)
+    tracked.record = await tracked.records.record(
+        seen, merged_into=merge_commit, merged_revisions=revisions, is_retargeted=is_retargeted
+    )
     tracked.report(ProgressKind.MERGED)
     await tracked.branches.clean_up(tracked.record)
 

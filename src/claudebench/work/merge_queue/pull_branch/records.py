@@ -60,7 +60,12 @@ class PullRequestRecords:
         return await self._read_pages(repository=repository, writable=writable)
 
     async def record(
-        self, seen: PullRequestRecord, *, merged_into: str = "", merged_revisions: Mapping[str, int] | None = None
+        self,
+        seen: PullRequestRecord,
+        *,
+        merged_into: str = "",
+        merged_revisions: Mapping[str, int] | None = None,
+        is_retargeted: bool = False,
     ) -> PullRequestRecord:
         """Store the fields that `pull_request.record` has, and return the new record.
 
@@ -82,6 +87,7 @@ class PullRequestRecords:
             is_approved=seen.is_approved,
             merged_into=merged_into,
             merged_revisions=merged_revisions,
+            is_retargeted=is_retargeted or None,
         )
 
     async def deliver(self, series: str, feedback: PullRequestFeedback) -> FeedbackResult:

@@ -2,7 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep pull_requests pull_rounds pull_endings refuse event change_records
--- ARGV  given_ms actor meta series_name version packed_seen merged_into merged_revisions
+-- ARGV  given_ms actor meta series_name version packed_seen merged_into merged_revisions is_retargeted
 -- `packed_seen` and `merged_revisions` are maps (MessagePack): the fields to set, and change id -> revision.
 -- Returns {position, record}.
 local IS_FINAL = {merged = true, closed = true}
@@ -28,6 +28,7 @@ for name, value in pairs(seen) do p[name] = value end
 p.version = p.version + 1
 if IS_FINAL[p.state] then store_ended_pull(p) else store_pull_request(p) end
 if p.state == 'merged' then
+  if is_retargeted == '1' and not p.is_dropped then ask_about_other_target(p) end
   local record_merge = p.is_dropped and report_dropped_merge or merge_pull_request
   record_merge(p, cmsgpack.unpack(merged_revisions), merged_into)
 elseif p.state == 'closed' and not p.is_dropped then

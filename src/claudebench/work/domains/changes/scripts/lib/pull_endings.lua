@@ -119,6 +119,17 @@ local function merge_pull_request(p, revisions, merged_into)
   settle_pull_tasks(p)
 end
 
+-- Keeps the dependents of a pull request from starting on a target that lacks its work.
+local function ask_about_other_target(p)
+  for _, t in ipairs(tasks_of_pull(p)) do
+    local text = string.format('This task builds on t-%d, which was merged into another branch than %s. ' ..
+      'Answer once the target has that work, or cancel this task.', t.n, p.target)
+    for _, dependent in ipairs(unfinished_dependents(t)) do
+      if root_of(dependent).n ~= p.n then add_question(dependent, text) end
+    end
+  end
+end
+
 -- Records that a pull request was merged although the user had dropped it.
 local function report_dropped_merge(p, revisions, merged_into)
   for id, revision in pairs(revisions) do
