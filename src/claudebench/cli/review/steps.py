@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.review.repository import ReviewedSeries
 
-WITHOUT_SANDBOX = "this command runs agents' code only in the sandbox, so remove the cause. Git can merge without it"
+WITHOUT_SANDBOX = "fix that first, because this command runs agents' code. `git merge` runs none"
 
 
 class ReviewProgress:

@@ -10,10 +10,12 @@ import { setText } from "./times.js";
 
 const REACTION_MS = 500;
 const CONFIRMATIONS = {
-  "change.approve": (name) => `You approved ${name}.`,
-  "change.reject": (name) => `You sent ${name} back to its agent.`,
+  "change.approve": ({ name }) => `You approved ${name}.`,
+  "change.reject": ({ name }) => `You sent ${name} back to its agent.`,
   // The other diffs lose its lines only after the next check.
-  "change.drop": (name) => `You dropped ${name}. Its lines are left out of merges, even if a diff still has them as context.`,
+  "change.drop": ({ name, onlyCloses }) => onlyCloses
+    ? `You closed ${name}.`
+    : `You dropped ${name}. Its lines are left out of merges, even if a diff still has them as context.`,
 };
 const dialog = document.getElementById("rejection");
 const form = dialog.querySelector("form");
@@ -87,7 +89,7 @@ async function advanceUnlessStalled(command) {
 function showLastDecision() {
   const notice = document.getElementById("last-decision");
   notice.hidden = false;
-  notice.querySelector("span").textContent = CONFIRMATIONS[lastDecision.command](lastDecision.change.name);
+  notice.querySelector("span").textContent = CONFIRMATIONS[lastDecision.command](lastDecision.change);
   if (lastDecision.command !== "change.approve") notice.querySelector("button").remove();
 }
 

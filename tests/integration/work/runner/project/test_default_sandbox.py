@@ -76,7 +76,8 @@ async def test_sandboxed_work_never_falls_back(backlog: Backlog) -> None:
     for result in (work, merge):
         assert result.code
         assert "bubblewrap is not installed" in result.err
-        assert "claudebench work --no-sandbox" in result.err
+    assert "claudebench work --no-sandbox" in work.err
+    assert "--no-sandbox" not in merge.err
     assert not (backlog.home / "mark").exists()
 
 
