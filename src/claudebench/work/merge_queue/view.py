@@ -245,12 +245,8 @@ class SeriesReader:
             if change.revision > change.record.landed_revision:
                 view.findings.append(change.outcome(ChangeState.LANDED))
 
-        absent = []
-        for record in expected:
-            branch_revision = on_branch[record.id].revision if record.id in on_branch else 0
-            if record.landed_revision > branch_revision:
-                absent.append(record)
-        if absent:
+        branch_revisions = {change.id: change.revision for change in on_branch.values()}
+        if absent := [record for record in expected if record.landed_revision > branch_revisions.get(record.id, 0)]:
             await self._explain_absent(view, absent, facts)
         await self._find_missing(view, [record for record in records.values() if record.task_id in task_ids], facts)
         return view

@@ -400,7 +400,7 @@ def _list_mergeable(series: ReviewedSeries) -> list[SeriesChange]:
 
 
 async def _list_remarks(series: ReviewedSeries, change: SeriesChange) -> list[str]:
-    """Return the lines about a change that a merge repeats. Its warnings begin with `!`, and its agent's note not."""
+    """Return the lines about a change that a merge repeats. Only its warnings begin with `!`."""
     risks = (await series.repository.describe(change)).warnings
     stored = await series.landing.records.read_details(change.id) or CodeChange()
     warnings = [*risks, *stored.check.hook_caveats, *(f"refused call: {call}" for call in stored.refused_calls)]
