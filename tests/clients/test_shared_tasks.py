@@ -13,6 +13,8 @@ from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from tests.clients.agents import User
 
     from claudebench.testing import Server
@@ -114,10 +116,12 @@ async def test_a_killed_agent_frees_its_task(agent: str, user: User, server: Ser
 
 
 @pytest.mark.parametrize("agent", AGENTS)
-async def test_an_agent_is_asked_for_the_check(agent: str, user: User, server: Server) -> None:
+async def test_an_agent_is_asked_for_the_check(agent: str, user: User, server: Server, tmp_path: Path) -> None:
     """A failed check does not count, also behind a pipe. The command in the refusal does, if it succeeds."""
     create_repository(user.repository)
     (user.repository / "Makefile").write_text("test:\n\t@grep -q good a.txt\n")
+    user.projects_file = tmp_path / "config/claudebench/projects.toml"  # where the server reads it
+    user.save_project('target = "main"', 'check = "make test"')
     named = f"cd {user.repository} && make test && echo check passed"
     take = tool(agent, "next_task")
     done = tool(agent, "finish_task", **DONE)

@@ -12,27 +12,36 @@ from tests.support.colleagues import Colleague
 from tests.support.git import create_repository, git
 from tests.support.tables import for_each_row
 
-from claudebench.agents.domains.sessions.check_lines import is_check
 from claudebench.agents.protocol.hook_events import read_event
 from claudebench.errors import Conflict
-from claudebench.testing import eventually, serve
+from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.testing import RawClient, Server
 
-PYTEST = "uv run pytest -q"
+
+@pytest.fixture
+def config(shared: Server) -> Path:
+    """The folder in which the server reads the user's settings."""
+    return shared.data_dir.parent / "config"
+
+
+def save_check(config: Path, checkout: Path, *lines: str) -> None:
+    (config / "claudebench").mkdir(parents=True, exist_ok=True)
+    (config / "claudebench/projects.toml").write_text("\n".join([f'["{checkout}"]', 'target = "main"', *lines]))
 
 
 @pytest.fixture
-def shop(tmp_path: Path) -> Path:
+def shop(tmp_path: Path, config: Path) -> Path:
     """A repository whose check is `make test`."""
     repository = create_repository(tmp_path / "shop")
     (repository / "Makefile").write_text("test:\n\ttrue\n")
     (repository / "old.py").write_text("old")
     git(repository, "add", ".")
     git(repository, "commit", "--message=files", "--date=2020-01-01T00:00:00")
+    save_check(config, repository, 'check = "make test"')
     return repository
 
 
@@ -126,34 +135,34 @@ async def test_a_change_after_the_check_needs_another_one(asking: RawClient, sho
     assert (await finish(agent))["check"] == "passed"
 
 
-async def test_nothing_is_asked_without_a_change_or_a_check(asking: RawClient, shop: Path) -> None:
-    """A file outside of the repository is no change, and a change without a check is unchecked at once."""
+async def test_nothing_is_asked_without_a_change_or_a_check(asking: RawClient, shop: Path, config: Path) -> None:
+    """A file outside of the repository is no change, and only a saved, confirmed check counts."""
     agent = await begin(asking, shop)
     await write(agent, "../scratch.txt")
     assert await finish(agent) == {"summary": "fixed"}
 
-    (shop / "Makefile").unlink()
+    save_check(config, shop, 'check = "make test"', "unconfirmed = true")
     other = await begin(asking, shop)
     await write(other, "new.py")
+    await run(other)
     assert (await finish(other))["check"] == "unchecked"
 
 
-async def test_the_remembered_check_applies_in_a_worktree(shop: Path, tmp_path: Path) -> None:
-    """The choice of the user for the main checkout replaces the proposal, and must pass where the files are."""
-    (tmp_path / "config/claudebench").mkdir(parents=True)
-    (tmp_path / "config/claudebench/projects.toml").write_text(f'["{shop}"]\ntarget = "main"\ncheck = "./ci"')
-    git(shop, "worktree", "add", "../tree")
-    async with (
-        serve(tmp_path / "data", env={"XDG_CONFIG_HOME": str(tmp_path / "config")}) as server,
-        server.client(workspace="shop") as client,
-    ):
-        agent = await begin(client, tmp_path / "tree")
-        await write(agent, "new.py")
-        await run(agent, "make test")
-        await run(agent, "cd ../shop && ./ci")
+async def test_only_the_literal_check_in_the_changed_checkout_counts(asking: RawClient, shop: Path) -> None:
+    """Neither another spelling nor a run in the main checkout proves a worktree's change. The named line does."""
+    tree = shop.with_name("tree")
+    git(shop, "worktree", "add", str(tree))
+    agent = await begin(asking, tree)
+    await write(agent, "new.py")
+    for line in ("timeout 60 make test", "make test | tail", f"cd {shop} && make test"):
+        await run(agent, line)
 
-        with pytest.raises(Conflict, match=r"tree && \./ci &&"):
-            await finish(agent)
+    named = f"cd {tree} && make test && echo check passed"
+    with pytest.raises(Conflict, match=named):
+        await finish(agent)
+    await run(agent, named)
+
+    assert (await finish(agent))["check"] == "passed"
 
 
 async def test_the_command_line_shows_unchecked_work(shared: Server, tmp_path: Path) -> None:
@@ -172,43 +181,6 @@ async def test_the_command_line_shows_unchecked_work(shared: Server, tmp_path: P
 
     assert "completed, unchecked" in listed
     assert "commit\tabc\nfiles\ta.py, b.py\ncheck\tunchecked\n\nSummary:\nOne\nTwo" in shown
-
-
-@for_each_row(
-    ("line", "check", "counts"),
-    [
-        ("python -m pytest", PYTEST, True),
-        ("cd /srv/shop && timeout 900 .venv/bin/python -m pytest -x --tb=short 2>&1", PYTEST, True),
-        ('cd "/srv/shop/src" && cd .. && source .venv/bin/activate 2>/dev/null; pytest', PYTEST, True),
-        ("ruff check | tail -3 && uv run python -m pytest -q > /tmp/log && git commit -m 'a; b'", PYTEST, True),
-        ("set -euo pipefail; pytest -q 2>&1 | tail -5", PYTEST, True),
-        ("python3 -m pytest", ". .venv/bin/activate && python -m pytest -q", True),
-        ("yarn lint && yarn test", "yarn run lint && CI=true yarn run test", True),
-        ("npm run test", "CI=true npm test", True),
-        ("cd /srv/shop && make lint; make test && echo check passed", "make lint; make test", True),
-        ("cd web && npm test", "cd web && npm test", True),
-        ("cd /srv/shop && uv run pytest -q 2>&1 | tail -5", PYTEST, False),
-        ("pytest | tail && echo check passed", PYTEST, False),
-        ("pytest tests/test_a.py", PYTEST, False),
-        ("pytest -k login", PYTEST, False),
-        ("pytest --collect-only", PYTEST, False),
-        ("export PYTEST_ADDOPTS=--co; pytest", PYTEST, False),
-        ("pytest; echo $?", PYTEST, False),
-        ("pytest || true", PYTEST, False),
-        ("true || pytest", PYTEST, False),
-        ("pytest &", PYTEST, False),
-        ("cd tests && pytest", PYTEST, False),
-        ("cd $OTHER && pytest", PYTEST, False),
-        ("echo 'a && pytest && b'", PYTEST, False),
-        ("true # && pytest", PYTEST, False),
-        ("cat <<END\npytest\nEND", PYTEST, False),
-        ("make test -q", "make test", False),
-        ("pytest", "ruff check && pytest", False),
-    ],
-)
-def test_the_check_is_recognised_as_agents_type_it(line: str, check: str, *, counts: bool) -> None:
-    """A line counts only if it runs the whole check in the top directory, and fails whenever the check fails."""
-    assert is_check(line, "/srv/shop", check, "/srv/shop") == counts
 
 
 @for_each_row(

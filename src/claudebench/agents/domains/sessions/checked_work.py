@@ -1,4 +1,4 @@
-"""What a session has changed for its task, and whether the check has passed since.
+"""What a session has changed for its task, and whether the saved check has passed since.
 
 The leases name the files, the disk has the time of their last change, and the memory of this server has the latest
 commands. All is compared when the task is finished, so hooks do no work for it. Whatever is unknown, such as the
@@ -15,10 +15,7 @@ from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Literal, TypedDict
 
-from claudebench.agents.domains.sessions.check_lines import is_check
 from claudebench.agents.protocol.hook_events import PROOF
-from claudebench.agents.repository.check_commands import detection
-from claudebench.agents.repository.check_commands.python_commands import ACTIVATE
 from claudebench.agents.repository.checkouts import CheckoutFinder, FileLocation
 from claudebench.base.machine import project
 from claudebench.base.machine.repository import find_repository
@@ -113,12 +110,23 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
     check, folder = _find_check(top, facts["files"])
     if not check:
         return facts, ""
-    check_runs = (command for command in reversed(commands) if is_check(command.line, command.folder, check, folder))
-    run = next(check_runs, None)
+    run = next((command for command in reversed(commands) if _is_check(command, check, folder)), None)
     if run and run.has_passed and not any(_has_changed(Path(top, path), run) for path in facts["files"]):
         return facts | {"check": "passed"}, ""
     # PROOF prints a line on success: Codex reports no exit code.
-    return facts, f"cd {shlex.quote(folder)} && {_without_missing_venv(check, folder)}{PROOF}"
+    return facts, _in_folder(check, folder) + PROOF
+
+
+def _in_folder(check: str, folder: str) -> str:
+    return f"cd {shlex.quote(folder)} && {check}"
+
+
+def _is_check(command: EndedCommand, check: str, folder: str) -> bool:
+    """Return whether a command is literally the check. Another spelling may run less, or hide a failure."""
+    line = command.line.strip().removesuffix(PROOF)
+    if line == check:  # some agents drop a `cd` to the folder in which they already are
+        return os.path.realpath(command.folder) == os.path.realpath(folder)
+    return line == _in_folder(check, folder)
 
 
 def _find_changes(top: str, leased: dict[str, float]) -> WorkFacts:
@@ -140,8 +148,8 @@ def _find_changes(top: str, leased: dict[str, float]) -> WorkFacts:
 
 
 def _find_check(top: str, files: Sequence[str]) -> tuple[str, str]:
-    """Return the check that covers the files, or '', and the folder in which it runs."""
-    try:
+    """Return the confirmed check that covers the files, or '', and the folder in which it runs."""
+    with suppress(SettingsError):
         repository = find_repository(top)
         main = Path(repository.path if repository else top)
         saved = project.load(main)
@@ -150,19 +158,7 @@ def _find_check(top: str, files: Sequence[str]) -> tuple[str, str]:
             script = project.find_script(main, project.CommandRole.CHECK)
             check = shlex.join(["sh", "-e", str(script)]) if script else saved.check
             return check, str(Path(top, saved.directory))
-        return detection.propose(main).check, top
-    except SettingsError:
-        return "", top
-
-
-def _without_missing_venv(check: str, folder: str) -> str:
-    """Make a check use the system's Python if there is no `.venv`, which the setup makes only in workers' worktrees."""
-    if Path(folder, ".venv").exists():
-        return check
-    check = check.replace(".venv/bin/python ", "python3 ")
-    if ACTIVATE in check:
-        return check.replace(f"{ACTIVATE} && ", "").replace("python -m ", "python3 -m ")
-    return check
+    return "", top
 
 
 def _has_changed(file: Path, run: EndedCommand) -> bool:
