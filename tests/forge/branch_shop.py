@@ -68,8 +68,7 @@ class BranchShop(Backlog):
         project = Project(target="main", check=COUNTED_CHECK, setup=setup)
         worktrees = Worktrees(await open_checkout(clone or self.shop), project)
         pool = ProgramPool([ConversingProgram([*self.program[1:3], ". ~/script"])], self.user, ignore_progress)
-        variables = {"CLAUDEBENCH_URL": self.user.url, "CLAUDEBENCH_WORKSPACE": self.user.workspace}
-        programs = ProgramRunner(pool=pool, client=self.user, variables=variables)
+        programs = ProgramRunner(pool=pool, client=self.user)
         mode = PullRequestMode(repository, self.user) if has_option else None
         self.runner = MergeQueueRunner(
             programs, worktrees, open_repository(worktrees), ignore_progress, AgentSlots(2), mode=mode, forge=forge

@@ -270,7 +270,7 @@ def _run_backlog(
     )
     _show_sandbox(sandbox, worker_options)
     client = _connect(url, workspace, token_file)
-    programs, agent_names = _keep_guarded(programs, client.url)
+    programs = _keep_guarded(programs, client.url)
     if sandbox.sandbox:
         try:
             connect_sandboxes(client.url)
@@ -279,10 +279,9 @@ def _run_backlog(
             leave_sandbox(checkout.main, dialogue, str(error))
             sandbox = load_sandbox_settings(checkout.main)
             _show_sandbox(sandbox, worker_options)
-        agent_names = [program.name for program in programs if program.name in agent_names]
     worker_options = worker_options._replace(sandbox=sandbox.sandbox)
-    prefix = worktree_prefix(client.workspace, agent_names)
-    plan = _create_plan(worker_options, programs, agent_names)
+    plan = _create_plan(worker_options, programs)
+    prefix = worktree_prefix(client.workspace, plan.agent_names)
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs, forge)
     plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice, forge=forge)
     if detached:
@@ -347,8 +346,8 @@ def worker(
         event = ProgressEvent(ProgressKind.SANDBOX, warning, json_fields={"sandboxed": False})
         WorkerDisplay(json=worker_options.json).emit(event)
     client = _connect(url, workspace, token_file)
-    programs, agent_names = _keep_guarded(programs, client.url)
-    plan = _create_plan(worker_options, programs, agent_names)
+    programs = _keep_guarded(programs, client.url)
+    plan = _create_plan(worker_options, programs)
     return _start(client, plan, WorkerDisplay(json=worker_options.json))
 
 
@@ -434,25 +433,22 @@ def _start(client: AsyncClient, plan: WorkerPlan, display: WorkerDisplay, detach
     return 0 if has_succeeded else 1
 
 
-def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program], list[str]]:
-    """Drop the agents that the guard would not check. Return the other programs, and the names of their agents."""
+def _keep_guarded(programs: Sequence[Program], url: str) -> list[Program]:
+    """Drop the agents that the guard would not check."""
     usable = []
-    agent_names = []
     problems = list_version_problems(programs)  # only warnings: an old agent still runs
     for program in programs:
         try:
-            is_agent = require_guard(program, Path.cwd(), url)
+            require_guard(program, Path.cwd(), url)
         except Unguarded as error:
             problems.append(str(error))
-            continue
-        usable.append(program)
-        if is_agent:
-            agent_names.append(program.name)
+        else:
+            usable.append(program)
     if not usable:
         raise SettingsError("\n".join(problems))
     for problem in problems:
         output.print_note(problem)
-    return usable, agent_names
+    return usable
 
 
 def _keep_confinable(programs: Sequence[Program], *, are_named: bool) -> list[Program]:
@@ -515,7 +511,7 @@ def _choose_project(
         raise click.Abort from None
 
 
-def _create_plan(options: WorkerOptions, programs: Sequence[Program], agent_names: Sequence[str]) -> WorkerPlan:
+def _create_plan(options: WorkerOptions, programs: Sequence[Program]) -> WorkerPlan:
     """Validate the options and convert them to the worker's configuration."""
     if options.concurrency and (options.min_ or options.max_):
         raise SettingsError("use either --concurrency, or --min and --max")
@@ -525,7 +521,6 @@ def _create_plan(options: WorkerOptions, programs: Sequence[Program], agent_name
         raise SettingsError("--max must not be smaller than --min")
     return WorkerPlan(
         programs=programs,
-        agent_names=agent_names,
         min_concurrency=min_concurrency,
         max_concurrency=max_concurrency,
         roles=_split_names(options.roles),

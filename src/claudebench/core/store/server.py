@@ -90,11 +90,6 @@ class EmbeddedStore:
         assert self._running_engine, "call start first"
         return self._running_engine
 
-    @property
-    def is_adopted(self) -> bool:
-        """Whether the running store was started by an earlier server."""
-        return bool(self.pid) and self._process is None
-
     async def start(self) -> None:
         """Start a store, or adopt the one of a previous server, and wait until it is ready.
 

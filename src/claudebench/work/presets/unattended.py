@@ -236,19 +236,17 @@ def wrap_command(command: Sequence[str]) -> Program:
     return UserProgram(check_command(command))
 
 
-def require_guard(program: Program, directory: Path, url: str) -> bool:
-    """Check that an agent is guarded, and return True. Return False for a program that is not an agent.
+def require_guard(program: Program, directory: Path, url: str) -> None:
+    """Check that a program is guarded, if it is an agent.
 
     The program keeps `url`, and repeats the check in the directory of each run.
 
     Raises:
         Unguarded: the server at `url` would not check its calls.
     """
-    if not isinstance(program, AgentProgram):
-        return False
-    program.url = url
-    program.require_guard(directory)
-    return True
+    if isinstance(program, AgentProgram):
+        program.url = url
+        program.require_guard(directory)
 
 
 def describe_accounts(programs: Sequence[Program]) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""What a worker needs to know about the program that does its tasks. Each coding agent has a subclass in `agents/`."""
+"""What a worker needs to know about the program that does its tasks. `presets/` has the subclass for coding agents."""
 
 from __future__ import annotations
 

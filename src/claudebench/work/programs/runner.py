@@ -184,14 +184,12 @@ class ProgramRunner:
     """Runs a program of the pool for each task.
 
     Args:
-        variables: environment variables of the program, besides those about its task.
         timeout_s: the time limit of one run. The task's own timeout also applies.
         budgets: None if the programs use no model.
     """
 
     pool: ProgramPool
     client: AsyncClient
-    variables: Mapping[str, str] = field(default_factory=dict)
     timeout_s: float | None = None
     emit: Emit = ignore_progress
     budgets: WorkerBudgets | None = None
@@ -321,7 +319,8 @@ class ProgramRunner:
         watchers: list[asyncio.Task[None]] = []
         try:
             async with self._surround(run, command[0], environment) as (inherited, confinement):
-                env = {**inherited, **self.variables, **variables}
+                server = {"CLAUDEBENCH_URL": self.client.url, "CLAUDEBENCH_WORKSPACE": self.client.workspace}
+                env = {**inherited, **server, **variables}
                 env = await self._replace_token(job, run.program, run.assignment, env)
                 watchers = self._start_watchers(run)
                 async with run.stop.limit:

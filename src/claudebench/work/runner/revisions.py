@@ -71,7 +71,6 @@ class RejectionReviser:
         program = self.find_agent(last_run.agent if is_same_agent(chosen, last_run.agent) else chosen)
         plan = WorkerPlan(
             programs=[program],
-            agent_names=[program.name],
             worktrees=self.worktrees,
             name="review",
             timeout_s=AGENT_TIMEOUT_H * 3600,

@@ -77,7 +77,6 @@ class WorkerPlan:
     """What a worker runs, which tasks it claims, and when it stops.
 
     Args:
-        agent_names: the names of the programs that are coding agents.
         worktrees: where tasks run. If None, they run in the working directory, and there is no merge queue.
         choice: the origin of the worktrees' setup and check, which saves them when they pass.
         forge: where issues come from and pull requests go, if anywhere.
@@ -90,7 +89,6 @@ class WorkerPlan:
     """
 
     programs: Sequence[Program]
-    agent_names: Sequence[str] = ()
     worktrees: Worktrees | None = None
     choice: ProjectChoice | None = None
     forge: ForgePlan | None = None
@@ -105,6 +103,11 @@ class WorkerPlan:
     repair_task: str | None = None
     until_empty: bool = False
     is_background: bool = False
+
+    @property
+    def agent_names(self) -> list[str]:
+        """The names of the programs that are coding agents."""
+        return [program.name for program in self.programs if program.agent]
 
 
 class ProjectChanged(Exception):
@@ -406,14 +409,7 @@ def _create_program_runner(client: AsyncClient, plan: WorkerPlan, emit: Emit) ->
     if plan.programs and (plan.worktrees or plan.agent_names):
         resume_command = f"claudebench work --budget {plan.budget}" if plan.until_empty else "claudebench resume"
         budgets = WorkerBudgets(client, pool, plan.budget, resume_command, emit)
-    return ProgramRunner(
-        pool=pool,
-        client=client,
-        variables={"CLAUDEBENCH_URL": client.url, "CLAUDEBENCH_WORKSPACE": client.workspace},
-        timeout_s=plan.timeout_s,
-        emit=emit,
-        budgets=budgets,
-    )
+    return ProgramRunner(pool=pool, client=client, timeout_s=plan.timeout_s, emit=emit, budgets=budgets)
 
 
 async def _find_last_failure(client: AsyncClient) -> tuple[str, int] | None:

@@ -148,7 +148,6 @@ async def test_a_store_starts_on_an_empty_directory(data_path: Path) -> None:
     async with running(data_path) as store:
         assert await call(store, "PING") == "PONG"
         assert store.engine == find_engine()
-        assert not store.is_adopted
         assert [mode(data_path), mode(store.socket_path)] == [0o700, 0o700]
 
 
@@ -222,7 +221,7 @@ async def test_an_orphan_is_adopted(data_path: Path) -> None:
     """The store of a killed server is adopted with its data and receives the new settings."""
     pid = await leave_orphan(data_path)
     async with running(data_path, durability="always", max_memory="1gb") as store:
-        assert (store.pid, store.is_adopted) == (pid, True)
+        assert store.pid == pid
         assert await call(store, "GET", "kept") == "1"
         assert await call(store, "CONFIG", "GET", "appendfsync") == ["appendfsync", "always"]
         assert await call(store, "CONFIG", "GET", "maxmemory") == ["maxmemory", str(2**30)]
@@ -236,7 +235,7 @@ async def test_an_adopted_store_is_restarted_too(data_path: Path) -> None:
         os.kill(pid, signal.SIGKILL)
         await eventually(lambda: store.restarts == 1)
         assert await call(store, "GET", "kept") == "1"
-        assert (store.is_adopted, store_pids(data_path)) == (False, [store.pid])
+        assert store_pids(data_path) == [store.pid]
 
 
 @pytest.mark.parametrize("lost", [{"pid", "run_id"}, {"run_id"}])
@@ -247,7 +246,7 @@ async def test_an_unrecorded_orphan_is_adopted(data_path: Path, lost: set[str]) 
     note["store"] |= dict.fromkeys(lost)
     (data_path / "lock").write_text(json.dumps(note) + "\n")
     async with running(data_path) as store:
-        assert (store.pid, store.is_adopted) == (pid, True)
+        assert store.pid == pid
 
 
 async def test_a_paused_orphan_is_refused(data_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -39,7 +39,7 @@ async def work(server: Server, client: RawClient, models: list[str], choices: li
     for number, choice in enumerate(choices):
         await client.call("task.create", text=f"task {number}", agent=choice)
     claude = AgentProgram("claude-code", "claude", ["sh", "-c", SCRIPT, "claude"])
-    plan = WorkerPlan(programs=[claude.with_model(model) for model in models], agent_names=["claude"], until_empty=True)
+    plan = WorkerPlan(programs=[claude.with_model(model) for model in models], until_empty=True)
     worker_client = AsyncClient(server.url, workspace=client.path.split("/")[2])
     assert not await run_worker(worker_client, plan, WorkerDisplay(json=True))
     return (await client.call("task.list", order="asc"))["tasks"]

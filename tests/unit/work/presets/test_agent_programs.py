@@ -97,7 +97,7 @@ def test_an_agent_needs_hooks_for_the_server_of_the_worker(name: str, tmp_path: 
 
     for url, same in ((DEFAULT_URL, "http://localhost:7420"), ("https://bench.example", "https://bench.example/")):
         init(url)
-        assert require_guard(preset(name), tmp_path, same)
+        require_guard(preset(name), tmp_path, same)
         with pytest.raises(Unguarded, match=f"its hooks call {url}"):
             require_guard(preset(name), tmp_path, "http://127.0.0.1:7421")
 
@@ -124,7 +124,7 @@ def test_each_run_is_tested_in_its_directory(command: str, name: str, text: str,
     worktree = tmp_path / "t-1"
     program = wrap_command(shlex.split(command))
     worktree.mkdir(exist_ok=True)
-    assert require_guard(program, worktree, DEFAULT_URL)
+    require_guard(program, worktree, DEFAULT_URL)
     file = write(worktree / name, text)
 
     try:
@@ -164,7 +164,7 @@ def test_a_variable_that_switches_hooks_off_is_refused(tmp_path: Path, monkeypat
     init()
     monkeypatch.setenv("OPENCODE_PURE", "0")
     monkeypatch.setenv("TOOL_OPTIONS", "--pure --server x")
-    assert require_guard(preset("opencode"), tmp_path, DEFAULT_URL)
+    require_guard(preset("opencode"), tmp_path, DEFAULT_URL)
 
     monkeypatch.setenv("OPENCODE_PURE", "1")
     with pytest.raises(Unguarded, match="OPENCODE_PURE=1 switches its hooks off"):
@@ -173,7 +173,7 @@ def test_a_variable_that_switches_hooks_off_is_refused(tmp_path: Path, monkeypat
 
 def test_harmless_commands_are_accepted(tmp_path: Path) -> None:
     """A program that only mentions an agent is none, and the text of a task is no option."""
-    assert not require_guard(wrap_command(["echo", "claude"]), tmp_path, DEFAULT_URL)
+    require_guard(wrap_command(["echo", "claude"]), tmp_path, DEFAULT_URL)
     init()
     program = wrap_command(["claude", "-p", "{text}", "--setting-sources", "user,project"])
 

@@ -95,7 +95,6 @@ class ChainLink(msgspec.Struct, kw_only=True):
     priority: int = 50
     timeout_s: float = 1.0
     fail_mode: FailMode = "deny"
-    enabled: bool = True
     rechecks_rewrites: bool = False
     needs_rules: bool = False  # `decide` takes the call and the rules in force for it
     is_built_in: bool = False  # its decisions are known to be well-formed
@@ -103,13 +102,13 @@ class ChainLink(msgspec.Struct, kw_only=True):
     failures: dict[str, int] = msgspec.field(default_factory=lambda: {FAILED: 0, TIMED_OUT: 0, BUSY: 0})
 
     @classmethod
-    def from_function(cls, function: Callable[[ToolCall], Any], name: str = "") -> ChainLink:
+    def from_function(cls, function: Callable[[ToolCall], Any]) -> ChainLink:
         """Return a link for a function declared with `hook`."""
         declaration = declared_hook(function)
         if declaration is None:
             raise ValueError("the function is not declared with @hook")
         return cls(
-            name=name or f"{function.__module__}.{getattr(function, '__qualname__', 'hook')}",
+            name=f"{function.__module__}.{getattr(function, '__qualname__', 'hook')}",
             decide=function,
             priority=declaration.priority,
             timeout_s=declaration.timeout_s,
@@ -169,50 +168,22 @@ class HookChain:
         self.decisions = Counter(allow=0, deny=0, ask=0, rewrite=0)  # counts the decisions sent to agents
         self._on_error = on_error
         self._warned_s: OrderedDict[int, float] = OrderedDict()  # by the hash of agent and warning
-        self._links: list[ChainLink] = []
-        self._enabled_links: tuple[ChainLink, ...] = ()
+        self.links: tuple[ChainLink, ...] = ()
         for link in links:
             self.add(link)
 
-    @property
-    def links(self) -> tuple[ChainLink, ...]:
-        """All links in order, including disabled ones."""
-        return tuple(self._links)
-
     def add(self, link: ChainLink) -> None:
         """Add a link. Raises ValueError if its name is taken or the chain is full."""
-        if any(other.name == link.name for other in self._links):
+        if any(other.name == link.name for other in self.links):
             raise ValueError(f"a hook named {link.name!r} already exists")
-        if len(self._links) >= LINKS_MAX:
+        if len(self.links) >= LINKS_MAX:
             raise ValueError(f"the chain has {LINKS_MAX} hooks, which is the limit")
-        self._links.append(link)
-        self._sort()
-
-    def remove(self, name: str) -> None:
-        self._links.remove(self._find(name))
-        self._sort()
-
-    def enable(self, name: str, *, enabled: bool = True) -> None:
-        """Enable or disable a link. Calls in progress keep the links that they started with."""
-        self._find(name).enabled = enabled
-        self._sort()
-
-    def _find(self, name: str) -> ChainLink:
-        for link in self._links:
-            if link.name == name:
-                return link
-        near = nearest(name, [link.name for link in self._links])
-        raise ValueError(f"there is no hook named {name!r}" + (f"; did you mean {near!r}?" if near else ""))
-
-    def _sort(self) -> None:
-        """Order the links by priority, and rebuild the tuple of enabled links that new calls use."""
-        self._links.sort(key=lambda link: link.priority)
-        self._enabled_links = tuple(link for link in self._links if link.enabled)
+        self.links = tuple(sorted((*self.links, link), key=lambda other: other.priority))
 
     async def decide(self, call: ToolCall, rules: RuleSet | None = None) -> Decision:
-        """Run all enabled links and return the strictest decision."""
+        """Run all links and return the strictest decision."""
         state = _ChainState(call, rules)
-        links = self._enabled_links
+        links = self.links
         if rules is not None and rules.hooks_off:
             links = tuple(link for link in links if link.name not in rules.hooks_off)
         for index, link in enumerate(links):

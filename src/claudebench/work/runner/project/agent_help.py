@@ -158,12 +158,7 @@ class AgentHelp:
         pool = ProgramPool([program], self._client, self._view.emit)
         budgets = WorkerBudgets(self._client, pool, BUDGET, "claudebench work", self._view.emit)
         runner = ProgramRunner(
-            pool=pool,
-            client=self._client,
-            variables={"CLAUDEBENCH_URL": self._client.url, "CLAUDEBENCH_WORKSPACE": self._client.workspace},
-            timeout_s=TIME_LIMIT_S,
-            emit=self._view.emit,
-            budgets=budgets,
+            pool=pool, client=self._client, timeout_s=TIME_LIMIT_S, emit=self._view.emit, budgets=budgets
         )
         ending = HelpEnding("its task could not run; see: claudebench status")
 

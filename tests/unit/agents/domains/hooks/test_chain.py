@@ -132,19 +132,10 @@ async def test_a_cancelled_call_has_no_decision() -> None:
         await task
 
 
-async def test_links_can_be_enabled_and_removed() -> None:
-    """Links can be enabled, disabled and removed; an unknown name is an error."""
-    chain = HookChain([link("guard", Decision("deny"))])
-    chain.enable("guard", enabled=False)
-    assert (await chain.decide(CALL)).allow
-    chain.enable("guard")
-    assert not (await chain.decide(CALL)).allow
-    with pytest.raises(ValueError, match="guard"):
-        chain.enable("gaurd")
+def test_a_name_is_used_once() -> None:
+    """A second link with the same name is an error."""
     with pytest.raises(ValueError, match="already"):
-        chain.add(link("guard", None))
-    chain.remove("guard")
-    assert chain.links == ()
+        HookChain([link("guard", None), link("guard", None)])
 
 
 async def test_a_declared_function_becomes_a_link() -> None:
