@@ -73,6 +73,16 @@ async def test_a_session_keeps_its_worktree(asking: RawClient) -> None:
     assert not await is_confined("plain worker", "/srv/shop")
 
 
+async def test_an_agent_that_derives_the_check_waits_for_no_approval(asking: RawClient) -> None:
+    """Its call is denied at once, and no question is left behind."""
+    call = {"tool": "Bash", "params": {"command": "pip install --trusted-host x.example a"}}
+    cwd = "/srv/shop.worktrees/scratch"
+    reply = await asking.call("hook.pre_tool", sessionId="agent", workerTask="t-1", cwd=cwd, canAsk=False, **call)
+
+    assert (reply["decision"], reply["ruleId"]) == ("deny", "install-unchecked")
+    assert not (await asking.call("approval.list"))["questions"]
+
+
 async def test_an_issues_agent_cannot_fetch_the_issue(shared: Server, asking: RawClient) -> None:
     """The agent of a task that the user has typed can, because it has no other source."""
     issue = {"repository": "github.com/ada/shop", "number": 3, "url": "https://github.com/ada/shop/issues/3"}

@@ -511,7 +511,9 @@ def _decide_scripts(line: str, decision: Decision, runs: ScriptRuns, context: _D
             context.effects.changed.add_command(command)
     context.effects.writes.add_script(script)
     decision = _with_hits(decision, context.effects.defer_shared_hits(hits, text), text, context.language)
-    if script.unchecked and decision.allow:
+    # The server cannot read a sandbox's files, so it would warn about each edited script, whose changes are confined.
+    is_confined = context.is_sandboxed and context.rules.mode != "strict"
+    if script.unchecked and decision.allow and not is_confined:
         unchecked = _decide_unchecked(script, decision.warnings, context)
         return msgspec.structs.replace(unchecked, fail_mode=decision.fail_mode)
     return decision

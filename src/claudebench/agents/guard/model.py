@@ -38,6 +38,7 @@ class TaskWorktree(msgspec.Struct, frozen=True):
     is_sandboxed: bool = False  # the agent cannot write the user's files
     lasting: tuple[str, ...] = ()  # where a sandbox's changes can outlast the task; empty if that is unknown
     temporary: str = ""  # without a sandbox, the folder that is deleted with the worktree
+    is_scratch: bool = False  # the agent derives a project's check there, and no task waits for its questions
 
 
 class WrittenScript(msgspec.Struct, frozen=True):

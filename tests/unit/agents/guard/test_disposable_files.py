@@ -5,9 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 from tests.unit.agents.guard.test_own_worktree import WORKTREE
 
+from claudebench.agents.guard.agent_scripts.files import UNKNOWN_LINE
 from claudebench.agents.guard.confinement.disposable import uses_only_disposable_files
 from claudebench.agents.guard.engine import Guard
-from claudebench.agents.guard.model import TaskWorktree, ToolCall
+from claudebench.agents.guard.model import TaskWorktree, ToolCall, WrittenScript
 from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
@@ -90,3 +91,11 @@ def test_an_agents_own_question_is_answered_only_for_disposable_files() -> None:
     }
     for (tool, path), is_answered in calls.items():
         assert uses_only_disposable_files(make_call(SANDBOXED, tool, file_path=path), SANDBOXED) is is_answered, path
+
+
+def test_an_unreadable_script_causes_no_warning_in_a_sandbox() -> None:
+    """The warning is about changes outside the repository, which only an agent without a sandbox can make."""
+    scripts = (WrittenScript(f"{WORKTREE.path}/check.sh", UNKNOWN_LINE),)
+    for worktree, count in ((WORKTREE, 1), (SANDBOXED, 0)):
+        call = replace(make_call(worktree, "Bash", command="sh -e check.sh"), scripts=scripts)
+        assert len(GUARD.decide(call).warnings) == count

@@ -55,6 +55,7 @@ HALTED = "halted"
 """The rule id of calls that a halt or a budget denies."""
 ENFORCED = (HALTED, CONFINED, *DELEGATIONS)  # also in watch mode
 NOT_FOR_UNATTENDED = "an unattended agent cannot start or stop a run, or answer a question. Continue with your task."
+NO_APPROVAL = "Nobody approves calls while you derive the commands. Continue without this one."
 UNCOMMITTED = "uncommitted-changes"
 KEEP_CHANGES = "To keep them, commit them first; to undo only your own changes, edit the file."
 HALTED_FIRST = (
@@ -198,6 +199,10 @@ class PreToolSteps:
     async def ask_user(self) -> None:
         """Put an `ask` into the approval queue, and wait for the user's answer or a halt."""
         if self.decision.decision != "ask":
+            return
+        if self.call.worktree and self.call.worktree.is_scratch:
+            reason = f"{self.decision.reason} {NO_APPROVAL}"
+            self.decision = msgspec.structs.replace(self.decision, decision="deny", reason=reason, modified=None)
             return
         request = self.request
         context = self.context

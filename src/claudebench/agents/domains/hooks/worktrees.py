@@ -126,7 +126,10 @@ async def _find_repository(task_id: str, context: Context) -> str:
 def _infer_from_directory(directory: str, task_id: str) -> TaskWorktree | None:
     """Return the task's worktree if it contains `directory`. The agent that finds a project's check has `scratch`."""
     match = re.match(rf"/.*{re.escape(SUFFIX)}/(scratch|([^/]+-)?{re.escape(task_id)}(-\d+)?)(?=/|$)", directory)
-    return TaskWorktree(match[0], f"claudebench/{match[1]}", _folders_around(match[0])) if match else None
+    if not match:
+        return None
+    path, name = match.group(0, 1)
+    return TaskWorktree(path, f"claudebench/{name}", _folders_around(path), is_scratch=name == "scratch")
 
 
 def _folders_around(worktree: str) -> tuple[str, str]:
