@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import json
 import os
 import re
@@ -24,11 +25,11 @@ from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Iterator
 
     from tests.clients.scripted_apis import ScriptedApi, Step
 
-pytestmark = pytest.mark.clients
+pytestmark = [pytest.mark.clients, pytest.mark.usefixtures("default_port")]
 ROOT = Path(__file__).parents[2]
 PAGES = ("README.md", "docs/how-to/install.md", "docs/how-to/cli.md")
 WEEK = ROOT / ".venv" / "week"
@@ -153,6 +154,14 @@ class ToolUser(User):
 
     def _variables(self, agent: str = "", api: ScriptedApi | None = None) -> dict[str, str]:
         return {**super()._variables(agent, api), "PATH": f"{self.home}/.local/bin:{os.defpath}"}
+
+
+@pytest.fixture
+def default_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Let the tests take turns, because each installs a server on the default port."""
+    with (tmp_path_factory.getbasetemp().parent / "default-port.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 @pytest.fixture
