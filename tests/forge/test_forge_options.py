@@ -244,7 +244,7 @@ async def test_an_open_pull_request_keeps_its_target(terminal: ForgeTerminal, ho
 
     await terminal.work("--pull-requests", "--target", "release")
     hosted.call("DELETE", "/branches/release")
-    assert "claudebench work --target BRANCH" in (await terminal.work("--pull-requests")).err
+    assert "add `--target BRANCH`" in (await terminal.work("--pull-requests")).err
     await terminal.type("task", "create", "Accept dates")
     run = await terminal.work("--pull-requests", "--target", "main")
     assert "The pull request is meant for origin/release, which does not exist" in run.out

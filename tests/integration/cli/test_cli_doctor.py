@@ -266,7 +266,7 @@ async def test_a_task_that_waits_for_a_cancelled_one_is_reported(tmp_path: Path)
         await client.call("task.cancel", id="t-1")
         _, found = await doctor(tmp_path)
 
-    assert found["tasks"]["message"] == "in workspace default, 1 tasks wait for a failed or cancelled task"
+    assert found["tasks"]["message"] == "in workspace default, a failed or cancelled task blocks 1 task"
     assert "task list --status blocked" in found["tasks"]["fix"]
 
 

@@ -14,7 +14,7 @@ from claudebench.work.model import LANDED
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
-HINT = "claudebench work --target BRANCH"
+HINT = "add `--target BRANCH` to `claudebench work`"
 COLLEAGUES_TASK = "Add a file\n\nTask: t-90 (0123456789ab.1)"
 
 
@@ -101,7 +101,7 @@ async def test_another_clone_waits_for_the_new_target(backlog: Backlog) -> None:
     backlog.shop = second
     await backlog.add("echo b > b")
     assert await backlog.work() == 1
-    assert "claudebench work --target develop" in backlog.texts("paused")[0]
+    assert "add `--target develop`" in backlog.texts("paused")[0]
     assert git(host, "rev-parse", LANDED) == tip
     assert await backlog.work("--target", "develop") == 0
     assert backlog.files == ["a", "b", "draft", "list"]

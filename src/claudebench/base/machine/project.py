@@ -143,9 +143,7 @@ def to_script(command: str) -> str:
 
 def describe_missing_target(name: str) -> str:
     """Return the message for a target, such as `main` or `origin/main`, that does not exist."""
-    return (
-        f"The target branch {name} does not exist. Create it, or choose another one: claudebench work --target BRANCH"
-    )
+    return f"The target branch {name} does not exist. Create it, or add `--target BRANCH` to `claudebench work`"
 
 
 def projects_file() -> Path:

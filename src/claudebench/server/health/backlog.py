@@ -12,6 +12,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.core.background import housekeep
+from claudebench.errors import count_noun
 from claudebench.work.domains.changes.store import ChangeStore, MergeQueueFigures
 
 if TYPE_CHECKING:
@@ -161,9 +162,10 @@ class BacklogMonitor:
         waiting_ms, workspace, queue = max(waiting, default=(0, "", None), key=itemgetter(0))
         if queue is None or waiting_ms < UNSERVED_MAX_MS:
             return ""
+        verb = "has" if queue.tasks == 1 else "have"
         return (
-            f"{queue.tasks} tasks in workspace {workspace} have waited for {waiting_ms // 60_000} min, because no live "
-            f"instance has {queue.needs}; start a worker for them"
+            f"{count_noun(queue.tasks, 'task')} in workspace {workspace} {verb} waited for {waiting_ms // 60_000} min, "
+            f"because no live instance has {queue.needs}; start a worker for them"
         )
 
 

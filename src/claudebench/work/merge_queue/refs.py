@@ -188,7 +188,7 @@ class LandingRefs:
         if self._remote and announced and self._target_branch not in announced:
             raise MergeQueuePaused(
                 f"Another clone has changed the target of {self.branch} on {self._remote}. "
-                f"To follow it, type: claudebench work --target {shlex.quote(announced[0])}"
+                f"To follow it, add `--target {shlex.quote(announced[0])}` to `claudebench work`"
             )
         return commits
 

@@ -46,13 +46,11 @@ class UserProgram(Program):
     @contextmanager
     def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:  # noqa: ARG002
         """Yield the hosts of the installed agents. Their logins and settings stay outside."""
-        access = SandboxAccess()
-        for agent in AGENTS.values():
-            if agent.find_program():
-                with suppress(OSError, ValueError):  # the program may not use this agent at all
-                    needs = _find_needs(agent.name, [agent.program])
-                    access += SandboxAccess(hosts=needs.hosts, quiet_hosts=needs.quiet_hosts)
-        yield access
+        yield _find_agent_hosts()
+
+    def list_sandbox_hosts(self) -> Sequence[str]:
+        """Return the entries of the installed agents."""
+        return _find_agent_hosts().hosts
 
 
 class AgentProgram(Program):
@@ -184,6 +182,16 @@ class AgentProgram(Program):
             if match := re.match(switches, f"{name}={value}"):
                 return match[0]
         return ""
+
+
+def _find_agent_hosts() -> SandboxAccess:
+    access = SandboxAccess()
+    for agent in AGENTS.values():
+        if agent.find_program():
+            with suppress(OSError, ValueError):  # the program may not use this agent at all
+                needs = _find_needs(agent.name, [agent.program])
+                access += SandboxAccess(hosts=needs.hosts, quiet_hosts=needs.quiet_hosts)
+    return access
 
 
 def _find_needs(agent: str, command: Sequence[str]) -> SandboxNeeds:

@@ -111,7 +111,7 @@ class RunEndReporter:
         headline = "agents are idle" if self._stays else "the run has ended"
         if self._keeps_polling:
             headline = "agents are idle, and polling continues"
-        self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{headline}: {summary.describe()}"))
+        self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{headline}: {summary.describe(is_in_background=self._stays)}"))
         if pull_requests and not self._keeps_polling:
             await self._show_pull_requests(pull_requests)
         for tasks in unserved:

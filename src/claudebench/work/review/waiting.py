@@ -67,7 +67,7 @@ class RunSummary(msgspec.Struct, rename="camel", frozen=True, forbid_unknown_fie
     pull_requests: Annotated[RunCount, Meta(description="Open pull requests")] = 0
     unopened: Annotated[RunCount, Meta(description="Finished tasks whose pull request is not opened yet")] = 0
 
-    def describe(self) -> str:
+    def describe(self, *, is_in_background: bool = False) -> str:
         """Return a text such as `2 changes wait for review and 1 task failed`, and the command to type."""
         clauses = []
         if self.waiting:
@@ -80,7 +80,8 @@ class RunSummary(msgspec.Struct, rename="camel", frozen=True, forbid_unknown_fie
             )
         if self.failed:
             clauses.append(f"{count_noun(self.failed, 'task')} failed")
-        next_step = f"; type: {REVIEW_COMMAND}" if clauses else ""
+        command = "claudebench open" if is_in_background else REVIEW_COMMAND  # such a run carries out the decisions
+        next_step = f"; type: {command}" if clauses else ""
         for count, state in ((self.pull_requests, "open"), (self.unopened, "not opened yet")):
             if count:
                 clauses.append(f"{count_noun(count, 'pull request')} {'is' if count == 1 else 'are'} {state}")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.client.records.change import ChangeState
 from claudebench.client.records.issue import ISSUE_LABEL
 from claudebench.client.typed_calls import with_timeout
-from claudebench.client.worker.job import AskUser, ReleaseTask, SplitTask
+from claudebench.client.worker.job import AskUser, FailTask, ReleaseTask, SplitTask
 from claudebench.client.worker.registration import HEARTBEAT_TIMEOUT_S
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
@@ -73,6 +73,9 @@ class AttemptReports:
             result = await run_task(job)
         except (Exception, asyncio.CancelledError) as error:
             end = _describe_end(job, error)
+            is_final = isinstance(error, FailTask) and not error.retryable
+            if end.kind is ProgressKind.FAILED and not is_final and job.task.max_attempts > 1:
+                end = end._replace(reason=f"attempt {job.attempt} of {job.task.max_attempts}: {end.reason}")
             try:
                 may_be_taken = job.cancel_reason == "lost" or isinstance(error, TaskInterrupted)
                 if may_be_taken and await _was_taken_over(client, job):

@@ -62,6 +62,15 @@ async def test_the_exit_code_decides_about_the_task(tmp_path: Path, shared: Serv
     assert done.code == 1
 
 
+async def test_a_failure_names_its_attempt(tmp_path: Path, shared: Server, asking: RawClient) -> None:
+    """The user can see whether the task is tried again."""
+    await asking.call("task.create", text="a", maxAttempts=2)
+
+    done = await work(tmp_path, shared, asking, "false")
+
+    assert "attempt 1 of 2: false exited with 1" in done.out
+
+
 async def test_a_missing_program_is_reported_before_a_task_is_claimed(
     tmp_path: Path, shared: Server, asking: RawClient
 ) -> None:

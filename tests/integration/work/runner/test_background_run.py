@@ -173,6 +173,7 @@ async def test_a_run_outlives_its_terminal_and_carries_out_a_merge(shop: Backgro
     log = (await shop.run("logs", "--work")).out
     assert "t-1   landed" in log
     assert "code=" not in log
+    assert "review --web" not in notice + log
 
 
 async def test_the_first_confirmation_is_asked_on_the_terminal(shop: BackgroundShop) -> None:

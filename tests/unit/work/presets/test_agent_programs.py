@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -268,3 +269,12 @@ def test_the_output_is_readable() -> None:
 
     assert run(preset("claude"), {"type": "user"}, message).output == "I test it.\n> Bash pytest -q"
     assert run(wrap_command(["claude", "-p"]), message).output == json.dumps(message)
+
+
+def test_a_users_program_knows_that_the_model_is_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The sandbox opens an installed agent's gateway by itself, so the user is not asked about that port."""
+    (tmp_path / "claude").touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("ANTHROPIC_BASE_URL", "http://localhost:7004")
+
+    assert "localhost:7004" in wrap_command([sys.executable]).list_sandbox_hosts()

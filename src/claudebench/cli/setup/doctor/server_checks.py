@@ -101,13 +101,13 @@ def check_tasks(installation: Installation) -> Finding:
     if backlog.dead_letters:
         list_command = installation.client_command(f"claudebench task list --status failed --workspace {workspace}")
         return warning(
-            f"in workspace {workspace}, {backlog.dead_letters} tasks failed too often",
+            f"in workspace {workspace}, {count_noun(backlog.dead_letters, 'task')} failed too often",
             f"{list_command}, then retry or delete them",
         )
     if backlog.blocked:
         list_command = installation.client_command(f"claudebench task list --status blocked --workspace {workspace}")
         return warning(
-            f"in workspace {workspace}, {backlog.blocked} tasks wait for a failed or cancelled task",
+            f"in workspace {workspace}, a failed or cancelled task blocks {count_noun(backlog.blocked, 'task')}",
             f"{list_command}, then cancel them or retry what they wait for",
         )
     return ok(f"{backlog.pending} pending, {backlog.in_progress} in progress in workspace {workspace}")
@@ -115,7 +115,7 @@ def check_tasks(installation: Installation) -> Finding:
 
 def _describe_unserved(queue: UnservedTasks, workspace: str) -> Finding:
     """Return a warning about tasks that no live instance can take, naming the kind of worker that they need."""
-    waiting = f"{queue.tasks} tasks in workspace {workspace} wait"
+    waiting = f"{count_noun(queue.tasks, 'task')} in workspace {workspace} {'waits' if queue.tasks == 1 else 'wait'}"
     if any(role.startswith(CHECKOUT_ROLE_PREFIX) for role in queue.requires):
         return warning(
             f"{waiting}: they are the open todos of a session that has ended",

@@ -64,7 +64,7 @@ class RunNotices:
         place = without_hash(origin.workspace)
         stays = request.stays or request.summary.pull_requests  # a worker usually looks after its pull requests
         headline = f"Agents in {place} are idle" if stays else f"The run in {place} has ended"
-        text = f"{headline}: {request.summary.describe()}"
+        text = f"{headline}: {request.summary.describe(is_in_background=request.stays)}"
         payload = msgspec.json.encode(RunEnded(request.summary))
         position, is_new = await self.connection.change(END_RUN, origin, request.idle_ms, text, payload)
         if is_new and self.has_desktop and not member:

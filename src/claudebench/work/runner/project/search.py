@@ -348,6 +348,7 @@ class CommandSearch:
             return None
         run = earlier.run and self._ask_for_command("Run command, which starts the application", earlier.run)
         commands = ProjectCommands(setup=setup, check=check, run=run, directory=self.project.directory)
+        self._dialogue.show(f"Your commands:\n{commands.describe()}")
         return await self.try_commands(commands, trial.derivation if trial else None)
 
     def _ask_for_command(self, question: str, earlier: str) -> str:

@@ -144,6 +144,7 @@ async def test_a_proposal_can_be_edited_before_it_is_saved(user: ScriptedUser) -
     await user.start(ALLOW, RUN, "e", ENTER, ENTER, f"true\n{CHECK}\n", ENTER)
 
     assert user.saved_check == f"true\n{CHECK}"
+    assert "    | true\n" in user.screen
 
 
 async def test_leaving_out_tests_needs_an_explicit_yes(user: ScriptedUser) -> None:
