@@ -122,8 +122,8 @@ def _annotation(schema: Json, *, is_param: bool) -> str:
         types = [_annotation(each, is_param=is_param) for each in schema["anyOf"] if each.get("type") != "null"]
         return " | ".join(dict.fromkeys(types))
     if "enum" in schema:
-        members = ", ".join(f'"{value}"' for value in schema["enum"])
-        return f"{'Literal' if is_param else 'KnownValues'}[{members}]"
+        items = ", ".join(f'"{value}"' for value in schema["enum"])
+        return f"{'Literal' if is_param else 'KnownValues'}[{items}]"
     if schema.get("type") == "array":
         return f"{'Sequence' if is_param else 'list'}[{_annotation(schema.get('items', {}), is_param=is_param)}]"
     if schema.get("type") == "object":
@@ -149,9 +149,9 @@ def _imports(names: Iterable[str]) -> Iterator[str]:
     by_module: dict[str, list[str]] = {}
     for name in sorted(names):
         by_module.setdefault(SHARED_RECORDS.get(name, "claudebench.client.generated.types"), []).append(name)
-    for module, members in sorted(by_module.items()):
-        line = f"from {module} import {', '.join(members)}"
-        yield from [line] if len(line) <= WIDTH else _wrap(f"from {module} import (", members, ")", "")
+    for module, items in sorted(by_module.items()):
+        line = f"from {module} import {', '.join(items)}"
+        yield from [line] if len(line) <= WIDTH else _wrap(f"from {module} import (", items, ")", "")
 
 
 def _struct(name: str) -> Iterator[str]:
@@ -262,8 +262,8 @@ def _method(method: Json, prefix: str) -> Iterator[str]:
     for each in params:
         if (fields := list(_flat([each]))) != [each]:
             yield from _wrap(f"{_snake(each['name'])} = given(", map(_argument, fields), ")", "        ")
-    members = [f'"{method["name"]}"', result, "options", *map(_argument, params)]
-    yield from _wrap(f"return {'await ' * bool(prefix)}self._run(", members, ")", "        ")
+    items = [f'"{method["name"]}"', result, "options", *map(_argument, params)]
+    yield from _wrap(f"return {'await ' * bool(prefix)}self._run(", items, ")", "        ")
 
 
 def _describe_group(group: str, methods: list[Json]) -> str:

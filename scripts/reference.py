@@ -336,7 +336,7 @@ def _schema(type_: Any) -> dict[str, Any]:
     """Return the JSON Schema of a field, without the marker of an absent value."""
     types = [each for each in get_args(type_) if each is not msgspec.UnsetType]
     if msgspec.UnsetType in get_args(type_):
-        type_ = Union[tuple(types)]  # noqa: UP007 - the members are a list
+        type_ = Union[tuple(types)]  # noqa: UP007 - the types are a list
     return msgspec.json.schema(type_)
 
 
@@ -699,7 +699,7 @@ def _keys_page() -> str:
         "belong to no workspace, and begin with `cb:{_}:`. An app's tails begin with `x:<app>:`.\n\n"
         "Braces in a tail mark placeholders. `{n}` is a task number, `{i}` an instance or agent session, `{sig}` a "
         "sorted list of required roles, `{status}` a task status or `all`, and `{order}` a sort order.\n\n"
-        "In the descriptions, `a -> b` is a hash's field and value, or a sorted set's member and score. Times are in "
+        "In the descriptions, `a -> b` is a hash's field and value, or a sorted set's element and score. Times are in "
         "milliseconds. A task's *rank* is `(100 - priority) * 2^46 + n`, which sorts tasks by highest priority and "
         "then oldest first. The [glossary](../glossary.md) explains the other terms."
     )

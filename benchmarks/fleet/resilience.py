@@ -199,7 +199,7 @@ async def switch(servers: list[Server], pattern: Pattern) -> None:
 
         async def is_running() -> bool:
             (view,) = (await operator.call("pattern.get", component="resilience"))["components"]
-            return [each["state"] for each in view["members"]] == ["running"] * len(servers)
+            return [each["state"] for each in view["participants"]] == ["running"] * len(servers)
 
         await eventually(is_running)
 

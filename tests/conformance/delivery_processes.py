@@ -34,7 +34,7 @@ class DeliveryProcesses:
         self.workspace = workspace
         self.pattern = pattern
         self.observer = SubscriberProcess(socket, "outside", [], (ENTER,))
-        self.members: list[SubscriberProcess] = []
+        self.participants: list[SubscriberProcess] = []
         self.workers: list[ForkedProcess] = []
 
     async def prepare(self, workspace: str = "") -> None:
@@ -45,14 +45,14 @@ class DeliveryProcesses:
         if view.desired.strategy != self.pattern:
             await self.observer.switch(workspace or self.workspace, self.pattern)
 
-    async def start_member(
+    async def start_participant(
         self, name: str, *subscriptions: Subscription, workspaces: Sequence[str] = ()
     ) -> SubscriberProcess:
         """Start subscribers in the test's process."""
         process = SubscriberProcess(self.socket, name, subscriptions)
         process.known.extend(workspaces or [self.workspace])
         await process.start()
-        self.members.append(process)
+        self.participants.append(process)
         for workspace in process.known:
             await process.wait_for_strategy(workspace, self.pattern)
         return process
@@ -66,7 +66,7 @@ class DeliveryProcesses:
 
         async def is_running() -> bool:
             view = await self.observer.components.show(self.workspace, "events")
-            return any(each.process == name and each.status.state == "running" for each in view.members)
+            return any(each.process == name and each.status.state == "running" for each in view.participants)
 
         await eventually(is_running)
         return worker
@@ -99,7 +99,7 @@ class DeliveryProcesses:
                 os.kill(worker.pid, signal.SIGCONT)
                 worker.kill()
             await worker.wait()
-        for process in self.members:
+        for process in self.participants:
             await process.stop()
         await self.observer.stop()
 

@@ -13,7 +13,7 @@ from tests.integration import consumer_worker, switchover_worker
 from tests.support.process_forks import FORKS
 
 from claudebench.core.patterns.label import Pattern
-from claudebench.core.patterns.state import BEGIN, COMPLETE, SWITCH, MemberState, SwitchoverPhase
+from claudebench.core.patterns.state import BEGIN, COMPLETE, SWITCH, ParticipantState, SwitchoverPhase
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
@@ -78,12 +78,14 @@ async def switch_with_killed_leader(processes: DeliveryProcesses, target: Patter
 
 
 async def steady_state(processes: DeliveryProcesses) -> object:
-    """Return the desired state once no switchover runs and every member has reached it."""
+    """Return the desired state once no switchover runs and every participant has reached it."""
     view = await processes.observer.components.show(processes.workspace, "events")
     is_led = view.leader and view.leader_left_ms
     return (
         view.desired
-        if view.desired.phase is SwitchoverPhase.STEADY and not is_led and not view.members_not_in(MemberState.RUNNING)
+        if view.desired.phase is SwitchoverPhase.STEADY
+        and not is_led
+        and not view.participants_not_in(ParticipantState.RUNNING)
         else None
     )
 

@@ -80,7 +80,7 @@ async def test_two_processes_share_a_group(processes: DeliveryProcesses, check_g
     elsewhere = f"{processes.workspace}-2"
     await processes.prepare(elsewhere)
     for name, recorder in (("one", one), ("two", two)):
-        await processes.start_member(name, recorder.subscription(), workspaces=[processes.workspace, elsewhere])
+        await processes.start_participant(name, recorder.subscription(), workspaces=[processes.workspace, elsewhere])
     await eventually(lambda: is_shared(processes))
     subjects = [f"s{at % 20}" for at in range(200)]
     for subject in subjects:
@@ -103,9 +103,9 @@ async def test_two_processes_share_a_group(processes: DeliveryProcesses, check_g
 
 
 async def is_shared(processes: DeliveryProcesses) -> bool:
-    """Return whether all running members hold partitions, or with the centralised strategy exactly one."""
+    """Return whether all running participants hold partitions, or with the centralised strategy exactly one."""
     holders = set((await processes.holders("g0")).values())
-    names = {each.name for each in processes.members if not each.is_over}
+    names = {each.name for each in processes.participants if not each.is_over}
     return len(holders) == 1 and holders <= names if processes.pattern is Pattern.CENTRALIZED else holders == names
 
 
@@ -125,15 +125,15 @@ async def test_a_process_leaves_and_another_joins(
 ) -> None:
     """Each event is handled once while one process shuts down and another joins."""
     recorders = [EventRecorder(), EventRecorder(), EventRecorder()]
-    first = await processes.start_member("one", recorders[0].subscription())
-    await processes.start_member("two", recorders[1].subscription())
+    first = await processes.start_participant("one", recorders[0].subscription())
+    await processes.start_participant("two", recorders[1].subscription())
     subjects = [f"s{at}" for at in range(300)]
     for at, subject in enumerate(subjects):
         await processes.emit(subject)
         if at == 100:
             await first.stop_subscribers()
         if at == 200:
-            await processes.start_member("three", recorders[2].subscription())
+            await processes.start_participant("three", recorders[2].subscription())
 
     def handled() -> list[str]:
         return sorted(subject for each in recorders for subject in each.subjects)
@@ -151,11 +151,11 @@ async def test_a_process_stops_while_it_handles_an_event(
     one = EventRecorder()
     two = EventRecorder()
     one.hanging = {"s"}
-    first = await processes.start_member("one", one.subscription())
+    first = await processes.start_participant("one", one.subscription())
     await processes.emit("s")
     await eventually(lambda: one.attempts)
     await first.stop_subscribers()
-    await processes.start_member("two", two.subscription())
+    await processes.start_participant("two", two.subscription())
     await eventually(lambda: is_shared(processes))
     await processes.emit("s")
     await eventually(lambda: two.handled and is_caught_up(processes))
@@ -171,7 +171,7 @@ async def test_a_failing_handler(processes: DeliveryProcesses, check_guarantee: 
     """An event that fails at every attempt becomes a dead letter, and can be delivered again."""
     recorder = EventRecorder()
     recorder.failing = {"bad"}
-    process = await processes.start_member("one", recorder.subscription(retries=2))
+    process = await processes.start_participant("one", recorder.subscription(retries=2))
     await processes.emit("bad", "good")
     await eventually(lambda: "good" in recorder.subjects)
 
@@ -192,7 +192,7 @@ async def test_a_hanging_handler(processes: DeliveryProcesses, check_guarantee: 
     stuck = EventRecorder()
     free = EventRecorder()
     stuck.hanging = {"s"}
-    process = await processes.start_member("one", stuck.subscription("g0"), free.subscription("g1"))
+    process = await processes.start_participant("one", stuck.subscription("g0"), free.subscription("g1"))
     count = 2_500
     for written in range(100, count + 1, 100):
         await asyncio.gather(*(processes.observer.emit(processes.workspace, "s") for _ in range(100)))
@@ -200,7 +200,7 @@ async def test_a_hanging_handler(processes: DeliveryProcesses, check_guarantee: 
     check_guarantee("back-pressure", not stuck.handled)
 
     def waiting() -> int:
-        services = [each.subscriber_service.workspaces[processes.workspace] for each in processes.members]
+        services = [each.subscriber_service.workspaces[processes.workspace] for each in processes.participants]
         return sum(len(each.waiting) for service in services for each in service.consumers["g0"].held.values())
 
     assert waiting()
@@ -217,11 +217,11 @@ async def test_a_former_holder_cannot_commit(processes: DeliveryProcesses, check
     """A process cannot commit once another one has its partition."""
     one = EventRecorder()
     two = EventRecorder()
-    first = await processes.start_member("one", one.subscription())
+    first = await processes.start_participant("one", one.subscription())
     await processes.emit("s")
     await eventually(lambda: one.leases)
     await first.stop_subscribers()
-    await processes.start_member("two", two.subscription())
+    await processes.start_participant("two", two.subscription())
     await processes.emit("s")
     await eventually(lambda: two.leases)
 
@@ -249,7 +249,7 @@ async def test_a_repeated_effect(processes: DeliveryProcesses, check_guarantee: 
         if delivery.attempt == 1:
             raise RuntimeError("behind its effect")
 
-    await processes.start_member("one", Subscription("g0", MINE, handle, 1, QUICK))
+    await processes.start_participant("one", Subscription("g0", MINE, handle, 1, QUICK))
     await processes.emit("s", "next")
     key = consumer_worker.history_of(processes.workspace, "all")
 
@@ -267,7 +267,7 @@ async def test_the_order_across_partitions(processes: DeliveryProcesses, check_g
     recorder = EventRecorder()
     other = subject_elsewhere("slow")
     recorder.hanging = {"slow"}
-    await processes.start_member("one", recorder.subscription())
+    await processes.start_participant("one", recorder.subscription())
     await processes.emit("slow")
     await eventually(lambda: recorder.attempts == ["slow"])
     await processes.emit(other)
@@ -291,7 +291,7 @@ async def test_events_written_without_a_process(processes: DeliveryProcesses, ch
     await first.wait()
     await processes.emit("meanwhile")
     recorder = EventRecorder()
-    await processes.start_member("two", recorder.subscription())
+    await processes.start_participant("two", recorder.subscription())
     await eventually(lambda: is_shared(processes))
     await processes.emit("after")
     await eventually(lambda: "after" in recorder.subjects)

@@ -58,9 +58,9 @@ class ContractClient:
 
     client: RawClient
 
-    async def request(self, method: str, params: Json | None = None, **members: Any) -> Any:
+    async def request(self, method: str, params: Json | None = None, **fields: Any) -> Any:
         """Send a request, check its reply against the contract, and return the reply."""
-        body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}} | members
+        body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}} | fields
         reply = await self.client.rpc(body)
         _check_schema(reply, CONTRACT["definitions"]["jsonrpcResponse"])
         assert reply["id"] == body["id"]

@@ -16,7 +16,7 @@ from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import RateLimited, Unavailable
 
-MEMBERS = ("one", "two", "three")
+PARTICIPANTS = ("one", "two", "three")
 SHARED = Quota("shared", 0.005, 100)
 SELDOM = Quota("seldom", 0.05, 1)
 CALLERS = 20

@@ -189,12 +189,12 @@ def masked(text: str) -> str:
     return text.replace(SECRET, "***")
 
 
-def run_member(socket: str, workspace: str, process: str, lease_ms: int) -> None:
+def run_participant(socket: str, workspace: str, process: str, lease_ms: int) -> None:
     """Run a reconciler until SIGTERM."""
-    asyncio.run(_run_member(socket, workspace, process, lease_ms))
+    asyncio.run(_run_participant(socket, workspace, process, lease_ms))
 
 
-async def _run_member(socket: str, workspace: str, process: str, lease_ms: int) -> None:
+async def _run_participant(socket: str, workspace: str, process: str, lease_ms: int) -> None:
     connection = Connection(StoreAddress(socket=socket), ALL_SCRIPTS)
     await connection.open()
     running = asyncio.create_task(create_reconciler(connection, workspace, process, lease_ms).run())

@@ -28,8 +28,8 @@ from claudebench.core.patterns.state import (
     ComponentSnapshot,
     ComponentStore,
     DesiredState,
-    MemberState,
-    MemberStatus,
+    ParticipantState,
+    ParticipantStatus,
     leader_role,
 )
 from claudebench.core.store.address import StoreAddress
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 BEGINNING_MS = 1_800_000_000_000
 LEASE_MS = 1_000
-MEMBER_MS = 1_500
+PARTICIPANT_MS = 1_500
 LEAD_MS = 2_000
 COMPONENT = "events"
 SCRIPT_OF: dict[StepName, LuaScript] = {
@@ -103,19 +103,19 @@ class ModelProcess:
 
     name: str
     desired: DesiredState | None = None
-    status: MemberStatus = field(default_factory=MemberStatus)
+    status: ParticipantStatus = field(default_factory=ParticipantStatus)
     until_ms: int = 0
     known_states: list[DesiredState] = field(default_factory=list)
-    reported: list[MemberStatus] = field(default_factory=list)
+    reported: list[ParticipantStatus] = field(default_factory=list)
 
-    def advance(self, state: MemberState, now_ms: int) -> MemberStatus:
+    def advance(self, state: ParticipantState, now_ms: int) -> ParticipantStatus:
         """Move towards the desired state, up to `state`, as a reconciler does."""
         if self.desired is None or now_ms >= self.until_ms:
-            self.status = MemberStatus(self.status.epoch)
+            self.status = ParticipantStatus(self.status.epoch)
         elif not self.desired.should_run:
-            self.status = MemberStatus(self.desired.epoch) if state is MemberState.STOPPED else self.status
-        elif self.status != MemberStatus(self.desired.epoch, MemberState.RUNNING):
-            self.status = MemberStatus(self.desired.epoch, state, "no" if state is MemberState.FAILED else "")
+            self.status = ParticipantStatus(self.desired.epoch) if state is ParticipantState.STOPPED else self.status
+        elif self.status != ParticipantStatus(self.desired.epoch, ParticipantState.RUNNING):
+            self.status = ParticipantStatus(self.desired.epoch, state, "no" if state is ParticipantState.FAILED else "")
         self.reported.append(self.status)
         return self.status
 
@@ -128,7 +128,7 @@ class ModelProcess:
 
     def runs(self, now_ms: int) -> bool:
         """Return whether a strategy runs in this process."""
-        return self.status.state is MemberState.RUNNING and now_ms < self.until_ms
+        return self.status.state is ParticipantState.RUNNING and now_ms < self.until_ms
 
 
 class StoreView(NamedTuple):
@@ -245,8 +245,8 @@ class DeliveryMachine(RuleBasedStateMachine):
 
     def join(self, who: str) -> None:
         """Follow the desired state, and take partitions under its strategy."""
-        self.poll(who, MemberState.RUNNING)
-        self.poll(who, MemberState.RUNNING)
+        self.poll(who, ParticipantState.RUNNING)
+        self.poll(who, ParticipantState.RUNNING)
         for group in GROUPS:
             self.take(who, group, 1)
 
@@ -373,15 +373,15 @@ class DeliveryMachine(RuleBasedStateMachine):
 
     # -- the strategy switchover
 
-    def poll(self, who: str, state: MemberState) -> None:
+    def poll(self, who: str, state: ParticipantState) -> None:
         """Report the status of a process and read the desired state."""
         process = self.processes[who]
         desired = self.follow(who, process.advance(state, self.elapsed_ms))
         self.misreported.discard(who)
-        process.read(desired, self.elapsed_ms + MEMBER_MS)
+        process.read(desired, self.elapsed_ms + PARTICIPANT_MS)
         self.desired_states.append(desired)
 
-    def poll_all(self, state: MemberState) -> None:
+    def poll_all(self, state: ParticipantState) -> None:
         """Let all processes reach the desired state."""
         for who in PROCESSES:
             self.poll(who, state)
@@ -392,16 +392,18 @@ class DeliveryMachine(RuleBasedStateMachine):
         self.follow(who, nth_last(self.processes[who].reported, ago))
         self.misreported.add(who)
 
-    def follow(self, who: str, status: MemberStatus) -> DesiredState:
+    def follow(self, who: str, status: ParticipantStatus) -> DesiredState:
         """Report a status on both sides and return the desired state."""
-        desired: DesiredState = self.wait(self.components.follow(self.workspace, COMPONENT, who, MEMBER_MS, status))
-        assert_equal(desired, self.model.follow(who, MEMBER_MS, status), f"what {who} reads")
+        desired: DesiredState = self.wait(
+            self.components.follow(self.workspace, COMPONENT, who, PARTICIPANT_MS, status)
+        )
+        assert_equal(desired, self.model.follow(who, PARTICIPANT_MS, status), f"what {who} reads")
         return desired
 
     def stop(self, who: str) -> None:
-        """Stop the strategy of a process and end its membership."""
+        """Stop the strategy of a process and end its lease."""
         process = self.processes[who]
-        process.status = MemberStatus(process.status.epoch)
+        process.status = ParticipantStatus(process.status.epoch)
         process.until_ms = 0
         self.wait(self.components.leave(self.workspace, COMPONENT, who))
         self.model.leave_switchover(who)
@@ -436,8 +438,8 @@ class DeliveryMachine(RuleBasedStateMachine):
         for at in range(steps):
             self.take_due_step(to, forward=forward or at > 0)
             self.check()
-            self.poll_all(MemberState.RUNNING)
-            self.poll_all(MemberState.RUNNING if self.model.desired.should_run else MemberState.STOPPED)
+            self.poll_all(ParticipantState.RUNNING)
+            self.poll_all(ParticipantState.RUNNING if self.model.desired.should_run else ParticipantState.STOPPED)
 
     def take_any_step(self, name: StepName, ago: int, read: int, to: str) -> None:
         """Take any step with any lease and any desired state that was once read."""
@@ -493,16 +495,18 @@ class DeliveryMachine(RuleBasedStateMachine):
         assert set(now.marked.values()) <= {1}, f"an effect was had twice: {now.marked}"
 
     def one_strategy_runs(self, now: StoreView) -> None:
-        """An epoch has one strategy, and all running members run the same one."""
+        """An epoch has one strategy, and all running participants run the same one."""
         desired = now.view.desired
         if desired.should_run:
             assert self.strategies.setdefault(desired.epoch, desired.strategy) == desired.strategy, (
                 "an epoch has two strategies"
             )
         running = {each.name: each.status for each in self.processes.values() if each.runs(self.elapsed_ms)}
-        assert running.keys() <= {each.process for each in now.view.members}, "a running process is not a member"
-        reported = [each.status for each in now.view.members if each.process not in self.misreported]
-        statuses = [*running.values(), *(status for status in reported if status.state is MemberState.RUNNING)]
+        assert running.keys() <= {each.process for each in now.view.participants}, (
+            "a running process is not a participant"
+        )
+        reported = [each.status for each in now.view.participants if each.process not in self.misreported]
+        statuses = [*running.values(), *(status for status in reported if status.state is ParticipantState.RUNNING)]
         strategies = {self.strategies[status.epoch] for status in statuses}
         assert len(strategies) <= 1, f"{strategies} run at once"
 
@@ -568,11 +572,11 @@ class DeliveryMachine(RuleBasedStateMachine):
         assert_equal([each.position if each else None for each in retries], nexts, f"the retries of {group}")
 
     def compare_switchover(self, view: ComponentSnapshot) -> None:
-        """Compare the desired state, the members and the coordinator with those of the model."""
+        """Compare the desired state, the participants and the coordinator with those of the model."""
         lead = self.model.lead
         now_ms = self.model.now_ms
         assert_equal(view.desired, self.model.desired, "the desired state")
-        assert_equal(view.members, self.model.live_members(), "the members")
+        assert_equal(view.participants, self.model.live_participants(), "the participants")
         reported = (view.leader, view.term, view.leader_left_ms)
         assert_equal(reported, (lead.owner, lead.term, max(0, lead.until_ms - now_ms)), "the lead")
 

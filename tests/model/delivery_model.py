@@ -10,11 +10,11 @@ from tests.model.cursors_model import CursorsModel
 
 from claudebench.core.log.position import parse_position
 from claudebench.core.patterns.state import (
-    MEMBER_MAX_MS,
+    PARTICIPANT_MAX_MS,
     DesiredState,
-    Member,
-    MemberState,
-    MemberStatus,
+    Participant,
+    ParticipantState,
+    ParticipantStatus,
     SwitchoverPhase,
 )
 
@@ -58,8 +58,8 @@ class DeliveryModel(CursorsModel):
     seqs: dict[str, int] = field(default_factory=dict)
     counted: dict[str, int] = field(default_factory=dict)
     desired: DesiredState = INITIAL
-    members: dict[str, int] = field(default_factory=dict)
-    statuses: dict[str, MemberStatus] = field(default_factory=dict)
+    participants: dict[str, int] = field(default_factory=dict)
+    statuses: dict[str, ParticipantStatus] = field(default_factory=dict)
     lead: LeaderLease = field(default_factory=LeaderLease)
 
     # -- cursors
@@ -143,28 +143,30 @@ class DeliveryModel(CursorsModel):
 
     # -- the strategy switchover
 
-    def follow(self, process: str, lease_ms: int, status: MemberStatus) -> DesiredState:
-        """Renew a membership with its status and return the desired state."""
+    def follow(self, process: str, lease_ms: int, status: ParticipantStatus) -> DesiredState:
+        """Renew a lease with its status and return the desired state."""
         self.expire()
-        self.members[process] = self.now_ms + lease_ms
+        self.participants[process] = self.now_ms + lease_ms
         self.statuses[process] = status
         return self.desired
 
     def expire(self) -> None:
-        """Remove expired members."""
-        longest_ms = self.now_ms + MEMBER_MAX_MS
-        self.members = {who: min(until, longest_ms) for who, until in self.members.items() if until > self.now_ms}
-        self.statuses = {who: found for who, found in self.statuses.items() if who in self.members}
+        """Remove expired participants."""
+        longest_ms = self.now_ms + PARTICIPANT_MAX_MS
+        self.participants = {
+            who: min(until, longest_ms) for who, until in self.participants.items() if until > self.now_ms
+        }
+        self.statuses = {who: found for who, found in self.statuses.items() if who in self.participants}
 
     def leave_switchover(self, process: str) -> None:
-        """End a membership."""
-        self.members.pop(process, None)
+        """End a lease."""
+        self.participants.pop(process, None)
         self.statuses.pop(process, None)
 
-    def live_members(self) -> list[Member]:
-        """Return the members with a valid lease, in the order of its end."""
-        rows = sorted((until, who) for who, until in self.members.items() if until > self.now_ms)
-        return [Member(who, until, self.statuses[who]) for until, who in rows]
+    def live_participants(self) -> list[Participant]:
+        """Return the participants with a valid lease, in the order of its end."""
+        rows = sorted((until, who) for who, until in self.participants.items() if until > self.now_ms)
+        return [Participant(who, until, self.statuses[who]) for until, who in rows]
 
     def acquire_leadership(self, owner: str, lease_ms: int) -> int | None:
         """Acquire the coordinator role and return its term, or None while another process has it."""
@@ -194,7 +196,7 @@ class DeliveryModel(CursorsModel):
         if epoch != desired.epoch or (name, desired.phase) not in STEPS:
             return "conflict"
         state, event_type, phase, epoch_rise = STEPS[name, desired.phase]
-        if argument == desired.strategy or (state and not self._all_members_are(state)):
+        if argument == desired.strategy or (state and not self._all_participants_are(state)):
             return "conflict"
         self.expire()
         self.expected_events.append((f"pattern.switch.{event_type}", "events"))
@@ -202,9 +204,9 @@ class DeliveryModel(CursorsModel):
         self.desired = _changed(name, changed, argument)
         return self.desired.epoch
 
-    def _all_members_are(self, state: MemberState) -> bool:
+    def _all_participants_are(self, state: ParticipantState) -> bool:
         return all(
-            (each.status.epoch, each.status.state) == (self.desired.epoch, state) for each in self.live_members()
+            (each.status.epoch, each.status.state) == (self.desired.epoch, state) for each in self.live_participants()
         )
 
     # -- what can be read
@@ -221,14 +223,14 @@ class DeliveryModel(CursorsModel):
         return (group, partition, found.position, found.holder, found.fence, left_ms, len(ahead), behind_ms, "", True)
 
 
-# For each step and phase: the status that all live members must have, the event, the next phase, the rise of the epoch.
-STEPS: Final[dict[tuple[StepName, SwitchoverPhase], tuple[MemberState | None, str, SwitchoverPhase, int]]] = {
+# For each step and phase: the status of all live participants, the event, the next phase, the rise of the epoch.
+STEPS: Final[dict[tuple[StepName, SwitchoverPhase], tuple[ParticipantState | None, str, SwitchoverPhase, int]]] = {
     ("begin", SwitchoverPhase.STEADY): (None, "started", SwitchoverPhase.DRAINING, 1),
-    ("switch", SwitchoverPhase.DRAINING): (MemberState.STOPPED, "switched", SwitchoverPhase.VERIFYING, 1),
-    ("complete", SwitchoverPhase.VERIFYING): (MemberState.RUNNING, "completed", SwitchoverPhase.STEADY, 0),
+    ("switch", SwitchoverPhase.DRAINING): (ParticipantState.STOPPED, "switched", SwitchoverPhase.VERIFYING, 1),
+    ("complete", SwitchoverPhase.VERIFYING): (ParticipantState.RUNNING, "completed", SwitchoverPhase.STEADY, 0),
     ("give_up", SwitchoverPhase.DRAINING): (None, "rolled_back", SwitchoverPhase.STEADY, 1),
     ("give_up", SwitchoverPhase.VERIFYING): (None, "rolling_back", SwitchoverPhase.ROLLING_BACK, 1),
-    ("undo", SwitchoverPhase.ROLLING_BACK): (MemberState.STOPPED, "rolled_back", SwitchoverPhase.STEADY, 1),
+    ("undo", SwitchoverPhase.ROLLING_BACK): (ParticipantState.STOPPED, "rolled_back", SwitchoverPhase.STEADY, 1),
 }
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from claudebench.core.patterns.state import MemberState
+from claudebench.core.patterns.state import ParticipantState
 
 GROUPS = {"readers": 4, "single": 1}
 KEYED = ("s0", "s1", "s2", "s3", "s4")
@@ -35,7 +35,7 @@ _who = st.sampled_from(PROCESSES)
 _group = st.sampled_from(list(GROUPS))
 _to = st.sampled_from((*STRATEGIES, "distributed"))
 _owner = st.sampled_from(("m", "n"))
-_state = st.sampled_from(list(MemberState))
+_state = st.sampled_from(list(ParticipantState))
 _mostly = st.sampled_from((True, True, False))
 _outcomes = st.sampled_from(
     ((), *((strategy,) for strategy in OUTCOMES), *product(("effect", "dead_letter"), OUTCOMES))
@@ -60,7 +60,10 @@ DELIVERY_STEPS: dict[str, tuple[int, dict[str, st.SearchStrategy[Any]]]] = {
     "take_retry": (6, {"ago": _ago, "outcomes": _outcomes}),
     "settle": (3, {"ago": _ago, "outcome": st.sampled_from(OUTCOMES)}),
     "poll": (3, {"who": _who, "state": _state}),
-    "poll_all": (3, {"state": st.sampled_from((MemberState.STOPPED, MemberState.RUNNING, MemberState.RUNNING))}),
+    "poll_all": (
+        3,
+        {"state": st.sampled_from((ParticipantState.STOPPED, ParticipantState.RUNNING, ParticipantState.RUNNING))},
+    ),
     "report_late": (2, {"who": _who, "ago": _ago}),
     "stop": (1, {"who": _who}),
     "acquire_lead": (2, {"owner": _owner}),

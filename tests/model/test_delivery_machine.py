@@ -31,7 +31,7 @@ BUGS = {
     ),
     "switched before all have stopped": ("component_switch", " or not_all(desired, 'stopped')", ""),
     "undone before all have stopped": ("component_undo", " or not_all(desired, 'stopped')", ""),
-    "who was passed over comes back": ("", "  expire_members()\n  desired.epoch", "  desired.epoch"),
+    "who was passed over comes back": ("", "  expire_participants()\n  desired.epoch", "  desired.epoch"),
     "completed before all run": ("component_complete", " or not_all(desired, 'running')", ""),
     "a former leader takes steps": ("", "and tonumber(current_term) == tonumber(term)", ""),
     "a step happens twice": ("", " or desired.epoch ~= tonumber(epoch)", ""),

@@ -216,7 +216,7 @@ def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:  #
             | "answered",
             "set" | "list",
         ):
-            found.sets[tail] = {member.decode() for member in content}
+            found.sets[tail] = {element.decode() for element in content}
         case "inst", "hash":
             found.instances[rest] = _texts(content)
         case _, "hash" if name.startswith("meta"):
@@ -226,7 +226,9 @@ def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:  #
         case "ev", "stream":
             found.events = [_event(position, fields) for position, fields in content]
         case _, "zset":
-            found.indexes[tail] = {member: int(min(float(score), PAUSED)) for member, score in _texts(content).items()}
+            found.indexes[tail] = {
+                element: int(min(float(score), PAUSED)) for element, score in _texts(content).items()
+            }
         case _:
             found.unknown.append(f"{type_} {tail}")
 
@@ -369,9 +371,11 @@ def _dependencies(found: Snapshot, once_completed: set[str]) -> Iterator[str]:
             freed = f"t-{each}" in once_completed and each not in waits and each not in stuck
             if not freed and (each in waits, each in stuck) != (place == "waits", place == "stuck"):
                 yield f"t-{n} depends on t-{each}, which is {status}, and stands in {waits} and {stuck}"
-    for key, members in found.sets.items():
+    for key, elements in found.sets.items():
         yield from (
-            f"{key} holds t-{n}, which is not stored" for n in members if key != "freeing" and int(n) not in found.tasks
+            f"{key} holds t-{n}, which is not stored"
+            for n in elements
+            if key != "freeing" and int(n) not in found.tasks
         )
 
 
@@ -482,13 +486,13 @@ def _dead_letters(found: Snapshot) -> Iterator[str]:
 
 
 def _switchovers(found: Snapshot) -> Iterator[str]:
-    """Check that members and their states match, and that a switchover has a target exactly while it runs."""
+    """Check that participants and their states match, and that a switchover has a target exactly while it runs."""
     components = {
         key.partition(":")[2] for key in (*found.hashes, *found.indexes) if key.startswith(("places:", "members:"))
     }
     for name in components:
         if found.hashes.get(f"places:{name}", {}).keys() != found.indexes.get(f"members:{name}", {}).keys():
-            yield f"the members of {name} and their places are not the same"
+            yield f"the participants of {name} and their places are not the same"
     for key, state in found.hashes.items():
         if key.startswith("component:") and (state.get("phase", "steady") == "steady") == bool(state.get("target")):
             yield f"{key} is {state}, neither steady nor on its way"

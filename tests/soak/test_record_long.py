@@ -107,8 +107,8 @@ async def test_an_outage_until_the_log_is_full(tmp_path: Path, postgresql: Postg
         await client.call("task.create", text="recorded")
         await eventually(lambda: is_caught_up(server))
         async with store_of(server) as store:
-            for name, member, value in (("meta", "test", 1), ("evmeta", "max", 500)):
-                await store.command("HSET", prefix("default") + KEYS[name].tail, member, value)
+            for name, field, value in (("meta", "test", 1), ("evmeta", "max", 500)):
+                await store.command("HSET", prefix("default") + KEYS[name].tail, field, value)
         postgresql.stop()
         for at in range(700):
             await client.call("task.create", text=f"task {at}")

@@ -11,9 +11,9 @@ if TYPE_CHECKING:
 
 def unpack_files(archive: tarfile.TarFile, folder: Path, prefixes: tuple[str, ...] = ("",)) -> None:
     """Write the files of an archive whose names start with one of the prefixes to a folder."""
-    for member in archive:
-        content = archive.extractfile(member) if member.name.startswith(prefixes) else None
+    for entry in archive:
+        content = archive.extractfile(entry) if entry.name.startswith(prefixes) else None
         if content:
-            target = folder / member.name
+            target = folder / entry.name
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(content.read())

@@ -65,9 +65,9 @@ class Network:
         connection = Connection(address, (*servers.SCRIPTS, *gossip.SCRIPTS))
         pubsub = PubSub(address)
         await connection.open()
-        members = Servers(connection, pubsub, name, f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}")
-        probes = ServerProbes(members, GossipStore(connection, WORKSPACE))
-        loops = [asyncio.create_task(run()) for run in (pubsub.run, members.run, probes.run)]
+        registry = Servers(connection, pubsub, name, f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}")
+        probes = ServerProbes(registry, GossipStore(connection, WORKSPACE))
+        loops = [asyncio.create_task(run()) for run in (pubsub.run, registry.run, probes.run)]
         self.observers[name] = Observer(probes, connection, listener, loops, clients)
 
     async def kill(self, name: str) -> None:

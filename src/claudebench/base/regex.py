@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 CACHED_EXPRESSIONS_MAX = 2_000
 MEMORY_MAX = 1 << 20  # bytes of one compiled expression
 INSTRUCTION_WEIGHT = 4  # a search can take 15 ns for each instruction and character
-MEMBER_INSTRUCTIONS_MAX = 1_000  # of one expression in a union
+ALTERNATIVE_INSTRUCTIONS_MAX = 1_000  # of one expression in a union
 UNION_INSTRUCTIONS_MAX = 2_000  # a larger union takes ten times as long
 _WITHOUT_ANCHOR = re.compile(r"([^\\^$\[]|\\[^AbBz]|\[\^?\]?[^\]]*\])*")
 _measured: set[str] = set()  # expressions that are known to be fast
@@ -52,7 +52,7 @@ def mark_measured(patterns: Iterable[str]) -> None:
 
 def can_unite(pattern: str) -> bool:
     """Whether an expression is fast enough for `union`. Large ones are faster alone."""
-    return pattern in _measured and compiled_size(pattern) <= MEMBER_INSTRUCTIONS_MAX
+    return pattern in _measured and compiled_size(pattern) <= ALTERNATIVE_INSTRUCTIONS_MAX
 
 
 def has_anchor(pattern: str) -> bool:
@@ -76,7 +76,7 @@ def group(patterns: Iterable[str]) -> list[list[str]]:
 def union(patterns: Iterable[str]) -> str:
     """Return an expression that matches where one of these does. One search replaces many.
 
-    It is also registered as fast, so the members must pass `can_unite` or be known to be fast.
+    It is also registered as fast, so the alternatives must pass `can_unite` or be known to be fast.
     """
     combined = "|".join(f"(?:{pattern})" for pattern in patterns)
     _measured.add(combined)

@@ -411,5 +411,5 @@ def _accepted(type_: Any) -> str:
     choices = [choice for choice in get_args(bare_type) if isinstance(choice, str)]
     if choices:
         return " or ".join(choices)
-    union_members = get_args(bare_type)  # of `Path | None`, for example
-    return ACCEPTED_BY_TYPE[union_members[0] if union_members else bare_type]
+    union_types = get_args(bare_type)  # of `Path | None`, for example
+    return ACCEPTED_BY_TYPE[union_types[0] if union_types else bare_type]

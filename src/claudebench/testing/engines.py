@@ -304,7 +304,7 @@ class ClusterStore(ReplicatedStore):
         return owners[max(owners)] if owners else None
 
     async def _nodes_agree(self) -> bool:
-        """Return whether all running nodes report a healthy Cluster with the same members, roles and slots."""
+        """Return whether all running nodes report a healthy Cluster with the same nodes, roles and slots."""
         views = set()
         for node in self._running:
             rows = [row for row in await _cluster_nodes(node) if row.flags.isdisjoint({"fail", "fail?"})]

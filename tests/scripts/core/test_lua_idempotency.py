@@ -103,7 +103,7 @@ async def test_a_million_keys_do_not_stop_new_ones(ledger: Ledger) -> None:
     await create(ledger, keyed(ledger, "old"))
     ledger.now_ms += 1
     await create(ledger, keyed(ledger, "young"))
-    # A sorted set adds members fastest at its beginning.
+    # A sorted set adds elements fastest at its beginning.
     fill = "for n = ARGV[1], ARGV[2] do redis.call('ZADD', KEYS[1], ARGV[3], string.format('z%d', 9e6 - n)) end"
     for last in range(10_000, 1_000_001, 10_000):
         first = max(last - 9_999, 3)  # two keys exist

@@ -37,11 +37,11 @@ async def cast(
 
 
 async def fill(ledger: Ledger, name: str, size: int, score: int) -> None:
-    """Add members to a sorted set until it has `size`."""
+    """Add elements to a sorted set until it has `size`."""
     key = prefix(ledger.workspace) + KEYS[name].tail
     for start in range(0, size, 1_000):
-        members = [part for at in range(start, start + 1_000) for part in (score, f"full{at}")]
-        await ledger.connection.command("ZADD", key, *members)
+        elements = [part for at in range(start, start + 1_000) for part in (score, f"full{at}")]
+        await ledger.connection.command("ZADD", key, *elements)
 
 
 @BOTH_ENGINES

@@ -88,7 +88,7 @@ def _cut(value: object) -> object:
     if isinstance(value, str):
         return value[:PATCH_MAX]
     if isinstance(value, dict):
-        return {name: _cut(member) for name, member in islice(value.items(), LIST_MAX)}
+        return {name: _cut(field) for name, field in islice(value.items(), LIST_MAX)}
     return [_cut(element) for element in value[:LIST_MAX]] if isinstance(value, list) else value
 
 

@@ -16,7 +16,7 @@ local function after_instance_ended(i, has_died)
     elseif is_held then
       local reason = '"the session ended before this todo was done"'
       finish(t, 'cancelled', 'error', reason)
-      emit('task.cancelled', 't-' .. t.n, '{' .. task_members(t) .. ',"error":' .. reason .. '}')
+      emit('task.cancelled', 't-' .. t.n, '{' .. task_fields(t) .. ',"error":' .. reason .. '}')
       todo.ending = 'cancelled'
     end
   end

@@ -19,7 +19,7 @@ def handle_stop_signals(agent: str) -> None:
 
 def _leave_group_and_exit(*_: object) -> None:
     # Codex waits up to 2 s for our process group to become empty, and collects our exit status only afterwards.
-    # Until then, an ended process still counts as a member.
+    # Until then, an ended process still belongs to the group.
     try:
         _join_group(os.getpgid(os.getppid()))
     finally:

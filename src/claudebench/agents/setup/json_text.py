@@ -1,6 +1,6 @@
 """Edits a JSON text in place. Unchanged values keep their formatting, and no comment is lost.
 
-An object or array is split into members, each with the whitespace and comments around it. Changed members are updated
+An object or array is split into items, each with the whitespace and comments around it. Changed items are updated
 recursively, removed ones leave their comments behind, and new ones are appended.
 """
 
@@ -22,7 +22,7 @@ _REMOVED = object()
 _decode_at = json.JSONDecoder().raw_decode
 
 
-class _Member(NamedTuple):
+class _Item(NamedTuple):
     """An entry of an object or array. Its source text is `space + head + text + end`.
 
     Args:
@@ -85,68 +85,68 @@ def _update(text: str, old: Any, new: Any, newline: str, indent: str) -> str:
     if old == new:
         return text
     if type(old) is type(new) and isinstance(old, dict | list):
-        return _update_members(text, new, newline, indent)
+        return _update_items(text, new, newline, indent)
     return _comments(text, newline or "\n") + _dump(new, newline, indent)
 
 
-def _update_members(text: str, new: Any, newline: str, indent: str) -> str:
-    """Return the text of an object or array, with members changed, removed and appended to match `new`."""
-    members, has_trailing_comma, tail = _split(text)
-    if members:
-        member_newline = _last_newline(members[-1].space)
+def _update_items(text: str, new: Any, newline: str, indent: str) -> str:
+    """Return the text of an object or array, with items changed, removed and appended to match `new`."""
+    items, has_trailing_comma, tail = _split(text)
+    if items:
+        item_newline = _last_newline(items[-1].space)
     elif newline:
-        member_newline = newline + indent
+        item_newline = newline + indent
     else:
-        member_newline = ""
-    values, added = _match_object(members, new) if isinstance(new, dict) else _match_array(members, new)
+        item_newline = ""
+    values, added = _match_object(items, new) if isinstance(new, dict) else _match_array(items, new)
 
     parts = []
-    pending = ""  # whitespace and comments that are not written yet, such as the comments of removed members
-    for member, value in zip(members, values, strict=True):
-        space = _join(pending, member.space)
+    pending = ""  # whitespace and comments that are not written yet, such as the comments of removed items
+    for item, value in zip(items, values, strict=True):
+        space = _join(pending, item.space)
         if value is _REMOVED:
-            pending = space + _comments(member.head + member.text + member.end, member_newline or "\n")
+            pending = space + _comments(item.head + item.text + item.end, item_newline or "\n")
         else:
             pending = ""
-            value_text = _update(member.text, member.value, value, member_newline, indent)
-            parts.append(space + member.head + value_text + member.end)
+            value_text = _update(item.text, item.value, value, item_newline, indent)
+            parts.append(space + item.head + value_text + item.end)
     pending = _join(pending, tail)
 
     opening_bracket = text[0]
     closing_bracket = text[-1]
     if not new and not pending.strip():
         return opening_bracket + closing_bracket
-    for head, value in added:  # after the comments, which are about earlier members
+    for head, value in added:  # after the comments, which are about earlier items
         inline_space = " " if parts else ""
-        space = _join(pending, member_newline or inline_space)
-        parts.append(space + head + _dump(value, member_newline, indent))
-        pending = _last_newline(tail) if members else newline
+        space = _join(pending, item_newline or inline_space)
+        parts.append(space + head + _dump(value, item_newline, indent))
+        pending = _last_newline(tail) if items else newline
     trailing_comma = "," if has_trailing_comma and parts else ""
     return opening_bracket + ",".join(parts) + trailing_comma + pending + closing_bracket
 
 
-def _match_object(members: list[_Member], new: dict[Any, Any]) -> tuple[list[Any], list[tuple[str, Any]]]:
-    """Return each member's new value or `_REMOVED`, and the head (`"key": `) and value of each member to append."""
-    last_by_key = {member.key: member for member in members}
+def _match_object(items: list[_Item], new: dict[Any, Any]) -> tuple[list[Any], list[tuple[str, Any]]]:
+    """Return each item's new value or `_REMOVED`, and the head (`"key": `) and value of each item to append."""
+    last_by_key = {item.key: item for item in items}
     values = []
-    for member in members:
-        if member.key not in new:
+    for item in items:
+        if item.key not in new:
             values.append(_REMOVED)
-        elif member is last_by_key[member.key]:
-            values.append(new[member.key])
+        elif item is last_by_key[item.key]:
+            values.append(new[item.key])
         else:  # agents ignore earlier duplicates of a key, so leave them as they are
-            values.append(member.value)
+            values.append(item.value)
     added = [(f"{json.dumps(key, ensure_ascii=False)}: ", new[key]) for key in new if key not in last_by_key]
     return values, added
 
 
-def _match_array(members: list[_Member], new: list[Any]) -> tuple[list[Any], list[tuple[str, Any]]]:
-    """Return each member's new value or `_REMOVED`, and the empty head and value of each member to append."""
+def _match_array(items: list[_Item], new: list[Any]) -> tuple[list[Any], list[tuple[str, Any]]]:
+    """Return each item's new value or `_REMOVED`, and the empty head and value of each item to append."""
     values = []
     unplaced = list(new)
-    old_values = [member.value for member in members]
+    old_values = [item.value for item in items]
     for old_value in old_values:
-        # A member takes the next new value, unless that value belongs to another member, whose text should be kept.
+        # An item takes the next new value, unless that value belongs to another item, whose text should be kept.
         if unplaced and (unplaced[0] == old_value or unplaced[0] not in old_values):
             values.append(unplaced.pop(0))
         else:
@@ -154,16 +154,16 @@ def _match_array(members: list[_Member], new: list[Any]) -> tuple[list[Any], lis
     return values, [("", value) for value in unplaced]
 
 
-def _split(text: str) -> tuple[list[_Member], bool, str]:
-    """Return the members of an object or array, whether a comma ends them, and the text before the closing bracket."""
-    members: list[_Member] = []
+def _split(text: str) -> tuple[list[_Item], bool, str]:
+    """Return the items of an object or array, whether a comma ends them, and the text before the closing bracket."""
+    items: list[_Item] = []
     strict = to_strict(text)
     start = 1  # after the opening bracket
     has_comma = False
     while True:
         head_start = _skip_space(text, start)
         if text[head_start] in "]}":
-            return members, has_comma, text[start:-1]
+            return items, has_comma, text[start:-1]
         key = None
         value_start = head_start
         if text[0] == "{":
@@ -173,7 +173,7 @@ def _split(text: str) -> tuple[list[_Member], bool, str]:
         value, value_end = _decode_at(strict, value_start)
         comma = _skip_space(text, value_end)
         has_comma = text[comma] == ","
-        member = _Member(
+        item = _Item(
             key,
             value,
             space=text[start:head_start],
@@ -181,7 +181,7 @@ def _split(text: str) -> tuple[list[_Member], bool, str]:
             text=text[value_start:value_end],
             end=text[value_end:comma] if has_comma else "",
         )
-        members.append(member)
+        items.append(item)
         start = comma + 1 if has_comma else value_end
 
 

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class SnapshotDatabase(Protocol):
-    """The journal's connection and its limits. `Journal` documents the members."""
+    """The journal's connection and its limits. `Journal` documents the attributes."""
 
     folder: str
     forgotten: set[bytes]

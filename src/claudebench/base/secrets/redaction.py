@@ -234,19 +234,19 @@ def _is_encoded_text(text: str) -> bool:
 
 
 def mask_json(value: Any, language: CodeLanguage | None = None) -> Any:
-    """Return a copy of a JSON value without recognised secrets. A member with the name of a secret becomes `***`."""
+    """Return a copy of a JSON value without recognised secrets. A field with the name of a secret becomes `***`."""
     if isinstance(value, str):
         return masked(value, language)
     if isinstance(value, list):
         return [mask_json(element, language) for element in value]
     if isinstance(value, dict):
-        members: dict[str, Any] = {}
-        for name, member in value.items():
+        fields: dict[str, Any] = {}
+        for name, field in value.items():
             if is_secret_name(name):
-                members[name] = MASK
+                fields[name] = MASK
             else:
-                members[name] = mask_json(member, "bash" if name in LINE_FIELDS else language)
-        return members
+                fields[name] = mask_json(field, "bash" if name in LINE_FIELDS else language)
+        return fields
     return value
 
 

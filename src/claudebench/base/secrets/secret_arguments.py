@@ -282,8 +282,8 @@ def _nested_texts(nodes: list[object], line: str) -> list[TextSpan]:
 
 def _find_in_nodes(nodes: list[object], line: str) -> Iterator[TextSpan]:
     """Yield the spans of secrets in each command's arguments, and in its input if it reads a secret from there."""
-    pipelines = (node.members for node in nodes if isinstance(node, syntax.ShellPipeline))
-    upstream = {id(reader): writer for members in pipelines for writer, reader in pairwise(members)}
+    pipelines = (node.stages for node in nodes if isinstance(node, syntax.ShellPipeline))
+    upstream = {id(reader): writer for stages in pipelines for writer, reader in pairwise(stages)}
     for command in (node for node in nodes if isinstance(node, syntax.SimpleCommand)):
         spans = [_without_quotes(word, line) for word in command.words]
         words = [line[start:end] for start, end in spans]

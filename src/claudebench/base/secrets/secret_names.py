@@ -15,9 +15,9 @@ SECRET_NAME = (
 )
 PUBLIC_KEY = r"(?:public|sort|primary|foreign|partition|cache|unique|idempotency|host)[_-]?key"
 MASK = "***"
-_MEMBER_NAME = r"\w{0,64}(?:Key|Pwd)|(?:proxy-)?authorization|auth|key|pwd|credentials?|bearer|(?:set-)?cookie"
+_FIELD_NAME = r"\w{0,64}(?:Key|Pwd)|(?:proxy-)?authorization|auth|key|pwd|credentials?|bearer|(?:set-)?cookie"
 _SECRET_NAME = re.compile(SECRET_NAME, re.IGNORECASE)
-_SECRET_MEMBER = re.compile(_MEMBER_NAME, re.IGNORECASE)
+_SECRET_FIELD = re.compile(_FIELD_NAME, re.IGNORECASE)
 _NOT_SECRET = frozenset({"idempotencykey", "partitionkey"})
 _NAME_MAX = 200  # longer than any match
 
@@ -34,7 +34,7 @@ def may_contain_secret(text: bytes) -> bool:
 
 
 def is_secret_name(name: str) -> bool:
-    """Whether a JSON member with this name holds a secret."""
+    """Whether a JSON field with this name holds a secret."""
     return len(name) <= _NAME_MAX and _matches(name)
 
 
@@ -45,7 +45,7 @@ def names_secret(name: str) -> bool:
 
 @lru_cache(maxsize=512)
 def _matches(name: str) -> bool:
-    return bool(_SECRET_NAME.fullmatch(name) or _SECRET_MEMBER.fullmatch(name)) and name.lower() not in _NOT_SECRET
+    return bool(_SECRET_NAME.fullmatch(name) or _SECRET_FIELD.fullmatch(name)) and name.lower() not in _NOT_SECRET
 
 
 def mask_url(url: str) -> str:

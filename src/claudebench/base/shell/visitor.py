@@ -330,7 +330,7 @@ class ScriptVisitor(Visitor):
 class _Subshell:
     """A context manager that gives a block its own copy of the scope.
 
-    It is entered for each member of a pipeline, and `contextmanager` would take three times as long.
+    It is entered for each stage of a pipeline, and `contextmanager` would take three times as long.
     """
 
     def __init__(self, visitor: Visitor) -> None:

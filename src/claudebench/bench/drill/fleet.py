@@ -104,7 +104,7 @@ class DrillProcess(Generic[P_co]):
         return from_peers
 
 
-AnyMember = DrillProcess[Server | WorkerProcess | Store | ReplicatedStore | EtcdCluster]
+AnyProcess = DrillProcess[Server | WorkerProcess | Store | ReplicatedStore | EtcdCluster]
 
 
 @dataclass(frozen=True)
@@ -133,7 +133,7 @@ class DrillFleet(AsyncCommands):
     servers: list[DrillProcess[Server]] = field(default_factory=list)
     workers: list[DrillProcess[WorkerProcess]] = field(default_factory=list)
     injected: list[InjectedFault] = field(default_factory=list)
-    _failing: set[AnyMember] = field(default_factory=set)  # processes with a fault in progress
+    _failing: set[AnyProcess] = field(default_factory=set)  # processes with a fault in progress
     _clients: list[AsyncClient] = field(default_factory=list)  # one per server; `call` uses the first
 
     async def __aenter__(self) -> Self:
@@ -235,7 +235,7 @@ class DrillFleet(AsyncCommands):
         Raises:
             AssertionError: no suitable process was healthy within five minutes.
         """
-        victim: AnyMember = await eventually(lambda: self._choose(fault.target), PATIENCE_S)
+        victim: AnyProcess = await eventually(lambda: self._choose(fault.target), PATIENCE_S)
         duration = f" for {fault.for_s:g} s" if fault.for_s else ""
         report(f"{victim.name}: {EFFECTS[fault.kind]}{duration}")
         self._failing.add(victim)
@@ -253,22 +253,22 @@ class DrillFleet(AsyncCommands):
             self._failing.discard(victim)
         self.injected.append(InjectedFault(fault, victim.name, workers, began_s, time()))
 
-    async def _choose(self, target: Target) -> AnyMember | None:
+    async def _choose(self, target: Target) -> AnyProcess | None:
         """Return a random healthy process, or None. One server stays healthy, so that the fleet can continue."""
-        members: list[AnyMember]
+        candidates: list[AnyProcess]
         match target:
             case "worker":
-                members = [*self.workers]
+                candidates = [*self.workers]
             case "store":
-                members = [self.store]
+                candidates = [self.store]
             case "etcd":
-                members = [self.etcd]
+                candidates = [self.etcd]
             case _:
-                members = await self._choose_servers(is_leader=target == "leader")
-        healthy = [member for member in members if member not in self._failing]
+                candidates = await self._choose_servers(is_leader=target == "leader")
+        healthy = [candidate for candidate in candidates if candidate not in self._failing]
         return self.chance.choice(healthy) if healthy else None
 
-    async def _choose_servers(self, *, is_leader: bool) -> list[AnyMember]:
+    async def _choose_servers(self, *, is_leader: bool) -> list[AnyProcess]:
         """Return all servers, or only the leader. Return none if just one of several servers is still healthy."""
         healthy = set(self.servers) - self._failing
         if len(self.servers) > 1 and len(healthy) == 1:
@@ -284,7 +284,7 @@ class DrillFleet(AsyncCommands):
 
 
 @asynccontextmanager
-async def _fail_process(victim: AnyMember, fault: Fault) -> AsyncIterator[None]:
+async def _fail_process(victim: AnyProcess, fault: Fault) -> AsyncIterator[None]:
     """Apply a fault to a process for the duration of the block."""
     async with AsyncExitStack() as stack:
         process: Any = victim.process

@@ -90,7 +90,7 @@ class PatternFleet:
                 for view in (await client.commands.pattern.get()).components:
                     if view.component == "scheduler" and view.strategy == "distributed":
                         continue  # this strategy runs nothing on the servers
-                    states = [member.state for member in view.members]
+                    states = [participant.state for participant in view.participants]
                     if states != ["running"] * len(self.servers):
                         return False
                 return True

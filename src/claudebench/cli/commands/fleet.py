@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.cli.client import CommandReply, TerminalClient
     from claudebench.client.generated.commands import BlockingCommands
     from claudebench.client.generated.types import (
-        FleetMember,
+        FleetNode,
         Instance,
         InstanceHealth,
         Instances,
@@ -70,7 +70,7 @@ def show(client: TerminalClient, json: bool) -> None:
         )
 
 
-def _server_row(server: FleetMember, urls: Mapping[str, str]) -> tuple[Any, ...]:
+def _server_row(server: FleetNode, urls: Mapping[str, str]) -> tuple[Any, ...]:
     unreachable_from = _join_urls(server.unreachable_from, urls)
     return server.url, server.id, REACHED.get(server.status), unreachable_from
 

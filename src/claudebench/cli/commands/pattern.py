@@ -55,11 +55,18 @@ def print_components(answer: ComponentStatuses) -> None:
 
 
 def _component_rows(component: ComponentStatus) -> Iterator[tuple[Any, ...]]:
-    """Yield a row for each server process (`member`) that runs a component, or one padded row if there is none."""
+    """Yield a row for each participant of a component, or one padded row if there is none."""
     head = component.component, component.strategy, component.epoch, component.phase
-    for member in component.members:
-        yield *head, member.process, member.state, member.epoch, member.lease_until, member.error
-    if not component.members:
+    for participant in component.participants:
+        yield (
+            *head,
+            participant.process,
+            participant.state,
+            participant.epoch,
+            participant.lease_until,
+            participant.error,
+        )
+    if not component.participants:
         empty_cells = [None] * (len(COMPONENT_COLUMNS) - len(head))
         yield *head, *empty_cells
 
@@ -70,16 +77,18 @@ def switchover_progress(component: ComponentStatus) -> str:
     A process counts as ready if it has reached the component's current epoch, in the state that the phase requires. A
     component without a `target` strategy is not switching.
     """
-    members = component.members
+    participants = component.participants
     phase = component.phase
     if not component.target:
-        return f"{component.component}: {component.strategy} on {len(members)} processes"
+        return f"{component.component}: {component.strategy} on {len(participants)} processes"
     state = "stopped" if phase in STOPPED_PHASES else "running"
-    ready = sum(1 for member in members if member.state == state and member.epoch == component.epoch)
+    ready = sum(
+        1 for participant in participants if participant.state == state and participant.epoch == component.epoch
+    )
     change = f"{component.former or component.strategy} -> {component.target}"
     coordinator = f", coordinated by {component.leader}" if component.leader else ", no coordinator"
     return output.format_cell(
-        f"{component.component}: {change}: {phase}, {ready} of {len(members)} processes {state}{coordinator}"
+        f"{component.component}: {change}: {phase}, {ready} of {len(participants)} processes {state}{coordinator}"
     )
 
 

@@ -268,7 +268,7 @@ def _hide(value: Any, secrets: set[str]) -> Any:
     if isinstance(value, list):
         return [_hide(element, secrets) for element in value]
     if isinstance(value, dict):
-        return {name: _hide(member, secrets) for name, member in value.items()}
+        return {name: _hide(field, secrets) for name, field in value.items()}
     return value
 
 

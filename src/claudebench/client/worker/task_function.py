@@ -47,7 +47,7 @@ NAMED_KINDS = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY, Paramete
 # During a deployment, a task waits 14 minutes in total for a newer worker. A 20th release would dead-letter it.
 DEPLOY_RELEASES_MAX = 19
 DEPLOY_DELAY_MAX_S = 60
-# Errors of msgspec and pydantic about an enum member or a field that newer code may have added.
+# Errors of msgspec and pydantic about an enum value or a field that newer code may have added.
 NEW_VALUE = re.compile(r"Invalid enum value|unknown field|\[type=(enum|literal_error|extra_forbidden)]")
 JSON_KEY = re.compile(r'"([\w-]{1,200})":')
 
@@ -324,7 +324,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
     def _call(self, job: Job) -> Any:
         """Convert the job's JSON arguments to their annotated types, and call the function.
 
-        An unknown parameter, field or enum member may come from newer code, so the task is released instead of failed.
+        An unknown parameter, field or enum value may come from newer code, so the task is released instead of failed.
         """
         arguments = {}
         for name, value in job.arguments.items():

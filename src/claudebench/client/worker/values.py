@@ -34,7 +34,7 @@ class ValueType:
         self._annotation = Any if annotation is Parameter.empty else annotation
         # Both are set when `_decoders` is first read.
         self._unconverted: tuple[type, ...] = ()  # values of these types are passed on as they are
-        self._members: tuple[Any, ...] = ()  # the members of a union, or the one annotated type
+        self._alternatives: tuple[Any, ...] = ()  # the alternatives of a union, or the one annotated type
         self._advice = "convert it yourself, or annotate the parameter with its exact type"
 
     @cached_property
@@ -44,7 +44,7 @@ class ValueType:
             holder = SimpleNamespace(__annotations__={"value": self._annotation})
             hint = get_type_hints(holder, vars(abc) | self._namespace, include_extras=True)["value"]
             self._unconverted = _find_plain_types(hint)
-            self._members = get_args(hint) if get_origin(hint) in {Union, UnionType} else (hint,)
+            self._alternatives = get_args(hint) if get_origin(hint) in {Union, UnionType} else (hint,)
             return _make_decoders(hint | None if self._is_optional else hint)
         except (AttributeError, NameError, SyntaxError, TypeError) as error:
             fix = "import it outside `if TYPE_CHECKING:`" if isinstance(error, NameError) else "use a simpler one"
@@ -53,7 +53,7 @@ class ValueType:
             return _make_decoders(Any)
 
     def decode(self, value: Any) -> Any:
-        """Convert decoded JSON to the first member of the annotation that matches, or raise `TypeError`."""
+        """Convert decoded JSON to the first annotated type that matches, or raise `TypeError`."""
         return value if type(value) in self._unconverted else self._decode(msgspec.json.encode(value))
 
     def _decode(self, encoded: bytes | msgspec.Raw) -> Any:
@@ -74,10 +74,10 @@ class ValueType:
             raise TypeError(f"{self._label} is not JSON: {error}; pass an id, a dataclass or plain values") from None
         arrived = self._decode(encoded)
         # Allow a change of type if the value stays equal and gets the annotated type. A Django field, for example, can
-        # hold a `TextChoices` member or its text, and a `Decimal` or the default 0. Sent floats are excluded, because
+        # hold a `TextChoices` value or its text, and a `Decimal` or the default 0. Sent floats are excluded, because
         # only some of them equal their `Decimal`.
         is_exact = type(arrived) in SCALARS or type(value) in {str, int}
-        if is_exact and type(arrived) in self._members and value == arrived:
+        if is_exact and type(arrived) in self._alternatives and value == arrived:
             return encoded
         if change := _find_change(value, arrived):
             raise TypeError(f"{self._label} would not arrive unchanged ({change}); {self._advice}")
@@ -109,21 +109,21 @@ def _find_missing_key(sent: Any, converted: Any) -> str:
 def _find_plain_types(hint: Any) -> tuple[Any, ...]:
     """Return the types of decoded JSON that need no conversion for an annotation, such as `list` for `list[int]`."""
     origin = get_origin(hint)
-    members = get_args(hint)
-    is_json_container = origin is list or (origin is dict and members[:1] == (str,))
-    if is_json_container and all(map(_find_plain_types, members)):
+    arguments = get_args(hint)
+    is_json_container = origin is list or (origin is dict and arguments[:1] == (str,))
+    if is_json_container and all(map(_find_plain_types, arguments)):
         return (origin,)
     return tuple(json_type for json_type in (str, int, float, bool, list, dict) if hint in (json_type, Any))
 
 
 def _make_decoders(hint: Any) -> list[msgspec.json.Decoder[Any]]:
-    """Return a decoder for an annotation, or one for each member of a union that msgspec cannot decode as a whole."""
+    """Return a decoder for an annotation, or one for each type in a union that msgspec cannot decode as a whole."""
     try:
         return [msgspec.json.Decoder(hint, dec_hook=_decode_other)]
-    except TypeError:  # msgspec refuses unions whose members look alike in JSON
+    except TypeError:  # msgspec refuses unions whose alternatives look alike in JSON
         if get_origin(hint) not in {Union, UnionType}:
             raise
-        return [decoder for member in get_args(hint) for decoder in _make_decoders(member)]
+        return [decoder for alternative in get_args(hint) for decoder in _make_decoders(alternative)]
 
 
 def _decode_other(type_: Any, value: Any) -> Any:
@@ -139,7 +139,7 @@ def _decode_other(type_: Any, value: Any) -> Any:
 def _find_change(sent: Any, arrived: Any) -> str:
     """Describe the first difference in type or content between two values, or return ''.
 
-    Equality is not enough, because a `StrEnum` member equals its text. An int may become a float.
+    Equality is not enough, because a `StrEnum` value equals its text. An int may become a float.
     """
     try:  # compares built-in types and their content without a loop in Python
         if marshal.dumps(sent, 2) == marshal.dumps(arrived, 2):

@@ -141,7 +141,7 @@ class BusScope:
     workspace: str
     epoch: int
     subscriptions: Callable[[], Sequence[Subscription]]
-    members: Callable[[], Awaitable[Sequence[str]]]
+    participants: Callable[[], Awaitable[Sequence[str]]]
 
     @property
     def type_filter(self) -> TypeFilter:

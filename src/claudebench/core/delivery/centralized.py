@@ -109,7 +109,7 @@ class CentralizedEventBus:
         self._dependencies = dependencies
         self._scope = scope
         self._pool = ConsumerPool(scope, self._make_consumer, dependencies.tailer)
-        self._push_peer = PushPeer(dependencies, scope.workspace, self._find_deliverer, scope.members)
+        self._push_peer = PushPeer(dependencies, scope.workspace, self._find_deliverer, scope.participants)
         self._deliverers: dict[str, tuple[Subscription, EventDeliverer]] = {}
         self.consumers = self._pool.consumers
 

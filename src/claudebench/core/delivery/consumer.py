@@ -1,4 +1,4 @@
-"""A member of a consumer group: holds a share of the partitions and handles their events in order.
+"""A consumer in a group: holds a share of the partitions and handles their events in order.
 
 One loop renews and takes partitions every third of a lease and releases those beyond the fair share. One loop reads the
 log page by page for all held partitions. Each partition has a task that handles one event at a time, and retries it, so
@@ -135,7 +135,7 @@ class ConsumerConfig:
 
 
 class Consumer:
-    """One process's member of a consumer group. `held` has its partitions by number."""
+    """One process's consumer in a group. `held` has its partitions by number."""
 
     def __init__(self, log: EventLog, cursors: Cursors, holder: str, config: ConsumerConfig) -> None:
         self.held: dict[int, HeldPartition] = {}

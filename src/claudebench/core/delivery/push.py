@@ -82,8 +82,8 @@ class _PendingPush:
 class PushPeer:
     """Pushes events to other processes and handles events that they push to this one.
 
-    `find_deliverer` returns the deliverer of a group, or None if this process does not serve it. `members` returns the
-    processes that serve the workspace.
+    `find_deliverer` returns the deliverer of a group, or None if this process does not serve it. `participants`
+    returns the processes that serve the workspace.
     """
 
     def __init__(
@@ -91,12 +91,12 @@ class PushPeer:
         dependencies: BusDependencies,
         workspace: str,
         find_deliverer: Callable[[str], EventDeliverer | None],
-        members: Callable[[], Awaitable[Sequence[str]]],
+        participants: Callable[[], Awaitable[Sequence[str]]],
     ) -> None:
         self._dependencies = dependencies
         self._workspace = workspace
         self._find_deliverer = find_deliverer
-        self._members = members
+        self._participants = participants
         self._numbers = itertools.count(secrets.randbits(FIRST_NUMBER_BITS))
         self._pending: dict[int, _PendingPush] = {}
         self._running: dict[tuple[str, int], asyncio.Task[None]] = {}  # by group and partition
@@ -138,7 +138,7 @@ class PushPeer:
             PushTimedOut: the process that received the event stopped sending heartbeats.
             Unavailable: no process serves the group.
         """
-        for process in _order_processes(lease.group, await self._members()):
+        for process in _order_processes(lease.group, await self._participants()):
             outcome = await self._push_to(process, event, lease)
             if outcome == "stale":
                 raise Stale("another process holds the partition now")

@@ -17,7 +17,7 @@ from claudebench.core.delivery.centralized import CentralizedEventBus
 from claudebench.core.delivery.distributed import DistributedEventBus
 from claudebench.core.delivery.hybrid import HybridEventBus
 from claudebench.core.patterns.reconciler import Reconciler, ReconcilerTiming
-from claudebench.core.patterns.state import ComponentMembers
+from claudebench.core.patterns.state import ComponentParticipants
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError
 
@@ -44,7 +44,7 @@ class ServedWorkspace:
         self.bus: EventBus | None = None
         self._dependencies = service.dependencies
         self._workspace = workspace
-        self._members = ComponentMembers(service.components, workspace, COMPONENT)
+        self._participants = ComponentParticipants(service.components, workspace, COMPONENT)
         self.reconciler = Reconciler(
             service.components,
             workspace,
@@ -64,7 +64,7 @@ class ServedWorkspace:
 
     def _make_bus(self, bus: Callable[[BusDependencies, BusScope], EventBus], epoch: int) -> EventBus:
         """Create the event bus that the reconciler wants to start for an epoch, and keep it as `self.bus`."""
-        scope = BusScope(self._workspace, epoch, lambda: self.subscriptions, self._members)
+        scope = BusScope(self._workspace, epoch, lambda: self.subscriptions, self._participants)
         self.bus = bus(self._dependencies, scope)
         return self.bus
 

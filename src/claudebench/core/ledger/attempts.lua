@@ -22,7 +22,7 @@ local function exceed_limit(t)
   t.dead = not free_for_retry(t)
   if t.dead then finish(t, 'failed', 'error', error) end
   emit(t.dead and 'task.failed' or 'task.released', 't-' .. t.n,
-    '{' .. task_members(t) .. ',"from":"' .. previous_owner .. '","reason":"time limit","error":' .. error .. '}')
+    '{' .. task_fields(t) .. ',"from":"' .. previous_owner .. '","reason":"time limit","error":' .. error .. '}')
 end
 
 -- Releases a task without using up an attempt, or with `error` makes it a dead letter. Returns the event's position.
@@ -32,7 +32,7 @@ local function release_or_fail(t, why, error)
   t.dead = error ~= nil
   if error then finish(t, 'failed', 'error', error) else free_task(t) end
   return emit(error and 'task.failed' or 'task.released', 't-' .. t.n,
-    '{' .. task_members(t) .. ',"from":"' .. previous_owner .. '","reason":"' .. why .. '"'
+    '{' .. task_fields(t) .. ',"from":"' .. previous_owner .. '","reason":"' .. why .. '"'
       .. (error and ',"error":' .. error or '') .. '}')
 end
 

@@ -31,7 +31,7 @@ local function update_dependent(t, n, waiting_delta, blocked_delta)
     add_ready(t)
   end
   store_task(t)
-  local payload = '{' .. task_members(t) .. ',"dependencyId":"t-' .. n .. '","dependencyStatus":"' .. fate(n) .. '"}'
+  local payload = '{' .. task_fields(t) .. ',"dependencyId":"t-' .. n .. '","dependencyStatus":"' .. fate(n) .. '"}'
   if blocked_delta > 0 then
     emit('task.blocked', 't-' .. t.n, payload)
   else

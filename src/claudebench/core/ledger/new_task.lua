@@ -56,7 +56,7 @@ local function new_task(new, aging_setting)
   set_delay(new, t.options)
   count_kind(t)
   local fields = {'doc', new.doc}
-  local members = ',"doc":' .. new.doc
+  local details = ',"doc":' .. new.doc
   if new.depends_on ~= '' then
     fields[#fields + 1] = 'deps'
     fields[#fields + 1] = new.depends_on
@@ -64,14 +64,14 @@ local function new_task(new, aging_setting)
   for name, value in pairs(new.details or {}) do
     fields[#fields + 1] = name
     fields[#fields + 1] = value
-    members = members .. ',"' .. name .. '":' .. value
+    details = details .. ',"' .. name .. '":' .. value
   end
   local row = store_task(t, unpack(fields))
   wait_for(t, new.open)
   if new.depends_on ~= '' then index_dependencies(t) end
   add_related(t)
   add_ready(t)
-  return emit('task.created', 't-' .. t.n, '{' .. task_members(t) .. members .. '}'), t.n, row
+  return emit('task.created', 't-' .. t.n, '{' .. task_fields(t) .. details .. '}'), t.n, row
 end
 
 local SPLIT_DEPTH_MAX = 2

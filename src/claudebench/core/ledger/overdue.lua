@@ -30,7 +30,7 @@ end
 
 local LEASE_MS = 5000
 
--- Returns the member of batchclaims or batchwork whose lease expired first, or nil. A lease that ends more than
+-- Returns the element of batchclaims or batchwork whose lease expired first, or nil. A lease that ends more than
 -- LEASE_MS ahead has expired too, because the clock was set back.
 local function first_expired(key)
   return redis.call('ZRANGEBYSCORE', key, '-inf', now_ms, 'LIMIT', 0, 1)[1]

@@ -69,5 +69,5 @@ local function reopen(t)
   add_ready(t)
   store_task(t)
   settle(t.n)
-  return emit('task.reopened', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  return emit('task.reopened', 't-' .. t.n, '{' .. task_fields(t) .. '}')
 end

@@ -74,7 +74,7 @@ local function end_delays()
     if not t.was_released then t.queued_ms = now_ms end
     add_ready(t)
     store_task(t)
-    emit('task.delay_ended', 't-' .. t.n, '{' .. task_members(t) .. '}')
+    emit('task.delay_ended', 't-' .. t.n, '{' .. task_fields(t) .. '}')
   end
 end
 

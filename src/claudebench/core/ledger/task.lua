@@ -15,7 +15,7 @@ local function agent_in(sig) return string.match(sig, '%+([^,]+)') end
 local function refuse_task(t) return refuse_other(member_in(t.sig), 't-' .. t.n) end
 
 -- Returns a task's mutable fields and its member for an event's payload, as JSON without the braces.
-local function task_members(t)
+local function task_fields(t)
   local member = member_in(t.sig)
   return string.format('"id":"t-%d","status":"%s","priority":%d,"assignedTo":"%s","epoch":%d,"attempts":%d,' ..
     '"maxAttempts":%d,"leaseUntilMs":%d,"createdMs":%d,"updatedMs":%d,"completedMs":%d,"deadLetter":%s', t.n, t.status,

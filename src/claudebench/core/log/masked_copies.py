@@ -1,6 +1,6 @@
 """Masks secrets in copies for reading: events, lists and audit rows. The store keeps the real values (docs/adr/0122).
 
-Only texts change, so a copy has the types and members of its original. Most values have no secret and are not copied.
+Only texts change, so a copy has the types and fields of its original. Most values have no secret and are not copied.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def _mask(value: Any, name: str = "") -> Any:
     elif isinstance(value, str) and has_hint(_encode(value)):  # in a diff, `token = x` is code that review must show
         value = KNOWN_TOKEN.sub(MASK, hide_secrets(value, OWN_TOKENS)) if name == "diff" else mask_text(value)
     elif isinstance(value, dict):
-        value = {key: _mask(member, name if names_secret(name) else str(key)) for key, member in value.items()}
+        value = {key: _mask(item, name if names_secret(name) else str(key)) for key, item in value.items()}
     elif isinstance(value, list):
         value = [_mask(element, name) for element in value]
     elif isinstance(value, Event):
@@ -90,6 +90,6 @@ def _mask(value: Any, name: str = "") -> Any:
     elif isinstance(value, msgspec.Raw):
         value = msgspec.Raw(mask_payload("", bytes(value)))  # JSON without an event type
     elif isinstance(value, msgspec.Struct) and has_hint(_encode(value)):  # our own names of fields mean no secrets
-        fields = {field: _mask(member, "diff" if field == "diff" else "") for field, member in asdict(value).items()}
+        fields = {field: _mask(item, "diff" if field == "diff" else "") for field, item in asdict(value).items()}
         value = replace(value, **fields)
     return value

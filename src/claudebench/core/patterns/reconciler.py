@@ -1,16 +1,16 @@
 """Makes the strategy that runs in this process match the desired state in the store.
 
-Three loops: one polls the desired state and reports the status of this member, one watches the membership lease, and
+Three loops: one polls the desired state and reports the status of this participant, one watches the lease, and
 one starts, drains and stops strategies.
 
-The desired state is valid as long as this process's membership lease lasts, by the process's own clock. If the store is
-unavailable for longer than the lease, the strategy stops, because the other members may have switched meanwhile. A
+The desired state is valid as long as this process's lease lasts, by the process's own clock. If the store is
+unavailable for longer than the lease, the strategy stops, because the other participants may have switched meanwhile. A
 strategy that fails is started again with exponential backoff; during a switchover, its failure rolls the switchover
 back. No strategy starts before the previous one has stopped.
 
 A component, such as event delivery, has interchangeable implementations: its strategies. A switchover replaces one
-with another. Members are the processes that run the component. The epoch is a counter that switchovers increase, so
-that the store can reject a member that missed one.
+with another. Participants are the processes that run the component. The epoch is a counter that switchovers increase,
+so that the store can reject a participant that missed one.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from claudebench.base.retry import ExponentialBackoff
-from claudebench.core.patterns.state import ERROR_MAX, MemberState, MemberStatus, SwitchoverPhase
+from claudebench.core.patterns.state import ERROR_MAX, ParticipantState, ParticipantStatus, SwitchoverPhase
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError
 
@@ -44,7 +44,7 @@ _log_not_resumed = ThrottledLog.to_log("warning")
 
 @dataclass(frozen=True, slots=True)
 class ReconcilerTiming:
-    """The length of the membership lease, the polling intervals, and the time limits of a strategy's methods."""
+    """The length of the lease, the polling intervals, and the time limits of a strategy's methods."""
 
     lease_ms: int = 5_000
     switching_poll_s: float = 0.25
@@ -93,7 +93,7 @@ class Reconciler:
         timing: ReconcilerTiming | None = None,
     ) -> None:
         self.desired: DesiredState | None = None
-        self.status = MemberStatus()
+        self.status = ParticipantStatus()
         self._components = components
         self._workspace = workspace
         self._component = component
@@ -108,8 +108,8 @@ class Reconciler:
         self._resuming: asyncio.Task[None] | None = None
         self._stopping: asyncio.Task[None] | None = None
         self._woken = asyncio.Event()  # makes `_poll` call the store now
-        self._changed = asyncio.Event()  # the desired state or the membership lease's validity has changed
-        self._renewed = asyncio.Event()  # the membership lease was renewed
+        self._changed = asyncio.Event()  # the desired state or the lease's validity has changed
+        self._renewed = asyncio.Event()  # the lease was renewed
 
     @property
     def strategy(self) -> str:
@@ -118,7 +118,7 @@ class Reconciler:
 
     @property
     def is_lease_valid(self) -> bool:
-        """Whether this process is a member by its own clock."""
+        """Whether this process is a participant by its own clock."""
         return monotonic() < self._lease_until_s
 
     def wake(self) -> None:
@@ -128,7 +128,7 @@ class Reconciler:
     async def run(self) -> None:
         """Reconcile until cancelled, then stop the strategy and leave.
 
-        If the strategy does not stop, this process stays a member until its lease expires.
+        If the strategy does not stop, this process stays a participant until its lease expires.
         """
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -144,7 +144,7 @@ class Reconciler:
                     await self._components.leave(self._workspace, self._component, self._process)
 
     async def _poll(self) -> None:
-        """Report this member's status and read the desired state, at each polling interval and after `wake`."""
+        """Report this participant's status and read the desired state, at each polling interval and after `wake`."""
         while True:
             self._woken.clear()
             try:
@@ -167,8 +167,8 @@ class Reconciler:
         return self.desired is not None and self.desired.phase is SwitchoverPhase.STEADY
 
     async def _sync(self) -> None:
-        """Renew the membership and read the desired state. During a switchover, offer to take over as coordinator."""
-        # Our membership lease counts from before the request, so that it never outlasts the membership in the store.
+        """Renew the lease and read the desired state. During a switchover, offer to take over as coordinator."""
+        # Our lease counts from before the request, so that it never outlasts the one in the store.
         requested_s = monotonic()
         lease_ms = self._timing.lease_ms
         desired = await self._components.follow(self._workspace, self._component, self._process, lease_ms, self.status)
@@ -194,7 +194,7 @@ class Reconciler:
             _log_not_resumed("this process could not resume a switchover", component=self._component, error=str(error))
 
     async def _watch_lease(self) -> None:
-        """Trigger a reconciliation when this process's membership lease expires."""
+        """Trigger a reconciliation when this process's lease expires."""
         while True:
             left_s = self._lease_until_s - monotonic()
             if left_s > 0:
@@ -211,7 +211,7 @@ class Reconciler:
             self._changed.clear()
             with suppress(DesiredStateChanged):
                 await self._reconcile()
-            is_failed = self.status.state is MemberState.FAILED
+            is_failed = self.status.state is ParticipantState.FAILED
             if not is_failed:
                 backoff.reset()
             retry_s = backoff.next_s() if is_failed and self._is_steady else None
@@ -224,25 +224,25 @@ class Reconciler:
         desired = self.desired if self.is_lease_valid else None
         if desired is None:
             await self._stop()
-            self._report_status(MemberStatus(self.status.epoch))
+            self._report_status(ParticipantStatus(self.status.epoch))
         elif not desired.should_run:
             if desired.phase is SwitchoverPhase.DRAINING:
                 await self._drain()
             await self._stop()
-            self._report_status(MemberStatus(desired.epoch))
+            self._report_status(ParticipantStatus(desired.epoch))
         elif not (self._running and self._running.is_ready and self._running.epoch == desired.epoch):
             await self._stop()
             await self._start(desired)
 
-    def _report_status(self, status: MemberStatus) -> None:
-        """Set this member's status. If it has changed, wake the polling loop, which sends it to the store."""
+    def _report_status(self, status: ParticipantStatus) -> None:
+        """Set this participant's status. If it has changed, wake the polling loop, which sends it to the store."""
         if self.status != status:
             self.status = status
             self.wake()
 
     async def _start(self, desired: DesiredState) -> None:
         """Create, start and verify the desired strategy, and report whether it runs or has failed."""
-        self._report_status(MemberStatus(desired.epoch))
+        self._report_status(ParticipantStatus(desired.epoch))
         try:
             running = self._running = self._make_strategy(desired)
             await self._run_unless_changed(self._timing.verify_s, self._start_and_verify(running.strategy))
@@ -255,11 +255,11 @@ class Reconciler:
             await self._stop()
             message = self._mask(f"{type(error).__name__}: {error}")[:ERROR_MAX]
             message = message.encode(errors="replace").decode()  # make it valid as UTF-8
-            self._report_status(MemberStatus(desired.epoch, MemberState.FAILED, message))
+            self._report_status(ParticipantStatus(desired.epoch, ParticipantState.FAILED, message))
         else:
             running.is_ready = True
             self._on_ready(True)
-            self._report_status(MemberStatus(desired.epoch, MemberState.RUNNING))
+            self._report_status(ParticipantStatus(desired.epoch, ParticipantState.RUNNING))
 
     async def _start_and_verify(self, strategy: Strategy) -> None:
         """Start and verify a strategy, unless it became obsolete while the previous one was stopping."""
@@ -287,8 +287,8 @@ class Reconciler:
 
     async def _stop(self) -> None:
         """Stop the strategy, and repeat that until it has stopped."""
-        if self.status.state is MemberState.RUNNING:
-            self._report_status(MemberStatus(self.status.epoch))
+        if self.status.state is ParticipantState.RUNNING:
+            self._report_status(ParticipantStatus(self.status.epoch))
         while True:
             if await self._try_to_stop():
                 return

@@ -1,8 +1,8 @@
-"""The state of a component in the store: desired state, members and the steps of a switchover.
+"""The state of a component in the store: desired state, participants and the steps of a switchover.
 
 A component, such as event delivery, has interchangeable implementations: its strategies. A switchover replaces one
-with another. Members are the processes that run the component. The epoch is a counter that switchovers increase, so
-that the store can reject a member that missed one.
+with another. Participants are the processes that run the component. The epoch is a counter that switchovers increase,
+so that the store can reject a participant that missed one.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ COMPONENTS: Mapping[str, Pattern] = {
 }
 """The components, each with its initial strategy."""
 ERROR_MAX = 500  # characters of a stored error message
-MEMBER_MAX_MS = 60_000  # the longest membership lease
+PARTICIPANT_MAX_MS = 60_000  # the longest lease
 _PROCESS_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}\Z")
 
-MEMBERS_EVERY_S = 1.0
+PARTICIPANTS_EVERY_S = 1.0
 
 
 class Strategy(Protocol):
@@ -70,7 +70,7 @@ class SwitchoverPhase(StrEnum):
     ROLLING_BACK = "rolling_back"
 
 
-class MemberState(StrEnum):
+class ParticipantState(StrEnum):
     STOPPED = "stopped"
     RUNNING = "running"
     FAILED = "failed"
@@ -90,25 +90,25 @@ class DesiredState:
 
     @property
     def should_run(self) -> bool:
-        """Whether members run the strategy in this phase; otherwise they stop it."""
+        """Whether participants run the strategy in this phase; otherwise they stop it."""
         return self.phase in {SwitchoverPhase.STEADY, SwitchoverPhase.VERIFYING}
 
 
 @dataclass(frozen=True, slots=True)
-class MemberStatus:
-    """The state of a member's strategy in an epoch, as the member reports it."""
+class ParticipantStatus:
+    """The state of a participant's strategy in an epoch, as the participant reports it."""
 
     epoch: int = 0
-    state: MemberState = MemberState.STOPPED
+    state: ParticipantState = ParticipantState.STOPPED
     error: str = ""
 
 
-class Member(NamedTuple):
-    """A process that runs a component. Its membership expires at `until_ms`, in the time of the store."""
+class Participant(NamedTuple):
+    """A process that runs a component. Its lease expires at `until_ms`, in the time of the store."""
 
     process: str
     until_ms: int
-    status: MemberStatus
+    status: ParticipantStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,18 +120,26 @@ class ComponentSnapshot:
     term: int
     leader_left_ms: int
     desired: DesiredState
-    members: list[Member]
+    participants: list[Participant]
 
-    def members_not_in(self, state: MemberState) -> list[Member]:
-        """Return the members that do not report this state for the current epoch."""
+    def participants_not_in(self, state: ParticipantState) -> list[Participant]:
+        """Return the participants that do not report this state for the current epoch."""
         epoch = self.desired.epoch
-        return [member for member in self.members if (member.status.epoch, member.status.state) != (epoch, state)]
+        return [
+            participant
+            for participant in self.participants
+            if (participant.status.epoch, participant.status.state) != (epoch, state)
+        ]
 
     @property
-    def failed(self) -> list[Member]:
-        """The members whose strategy failed in the current epoch."""
-        failed = (self.desired.epoch, MemberState.FAILED)
-        return [member for member in self.members if (member.status.epoch, member.status.state) == failed]
+    def failed(self) -> list[Participant]:
+        """The participants whose strategy failed in the current epoch."""
+        failed = (self.desired.epoch, ParticipantState.FAILED)
+        return [
+            participant
+            for participant in self.participants
+            if (participant.status.epoch, participant.status.state) == failed
+        ]
 
 
 class SwitchoverStepResult(NamedTuple):
@@ -150,39 +158,39 @@ class ComponentStore:
     defaults: Mapping[str, str] = field(default_factory=lambda: COMPONENTS)
 
     async def follow(
-        self, workspace: str, component: str, process: str, lease_ms: int, status: MemberStatus
+        self, workspace: str, component: str, process: str, lease_ms: int, status: ParticipantStatus
     ) -> DesiredState:
-        """Renew the membership of a process, report its status and return the desired state.
+        """Renew a participant's lease, report its status and return the desired state.
 
         Raises:
-            LimitReached: the component has 1,000 members.
+            LimitReached: the component has 1,000 participants.
             ValueError: the process name or `lease_ms` is out of bounds.
         """
-        if not _PROCESS_NAME.match(process) or not 0 < lease_ms <= MEMBER_MAX_MS:
+        if not _PROCESS_NAME.match(process) or not 0 < lease_ms <= PARTICIPANT_MAX_MS:
             raise ValueError(
-                f"{process[:80]!r} cannot become a member for {lease_ms} ms: a process name has 1 to 64 characters of "
-                f"A-Z, a-z, 0-9, '.', '_', '-', and a lease lasts from 1 to {MEMBER_MAX_MS} ms"
+                f"{process[:80]!r} cannot become a participant for {lease_ms} ms: a process name has 1 to 64 "
+                f"characters of A-Z, a-z, 0-9, '.', '_', '-', and a lease lasts from 1 to {PARTICIPANT_MAX_MS} ms"
             )
-        membership = (component, self._default(component), process, lease_ms)
+        lease = (component, self._default(component), process, lease_ms)
         report = (status.epoch, status.state, status.error[:ERROR_MAX])
-        reply = await self.connection.run(FOLLOW, workspace, self.given_ms(), *membership, *report)
+        reply = await self.connection.run(FOLLOW, workspace, self.given_ms(), *lease, *report)
         return _decode_desired_state(reply)
 
     async def leave(self, workspace: str, component: str, process: str) -> None:
-        """End the membership of a process."""
+        """Remove a participant."""
         await self.connection.run(LEAVE, workspace, component, process)
 
     async def show(self, workspace: str, component: str) -> ComponentSnapshot:
-        """Return a component's desired state, coordinator and live members."""
+        """Return a component's desired state, coordinator and live participants."""
         reply = await self.connection.run(SHOW, workspace, self.given_ms(), component, self._default(component))
         now_ms, leader, term, left_ms = reply[:4]
         desired = _decode_desired_state(reply[4:11])
-        fields = reply[11:]  # three for each member
-        members = [
-            Member(process.decode(), until_ms, _decode_member_status(status))
+        fields = reply[11:]  # three for each participant
+        participants = [
+            Participant(process.decode(), until_ms, _decode_participant_status(status))
             for process, until_ms, status in zip(fields[::3], fields[1::3], fields[2::3], strict=True)
         ]
-        return ComponentSnapshot(now_ms, leader.decode(), term, left_ms, desired, members)
+        return ComponentSnapshot(now_ms, leader.decode(), term, left_ms, desired, participants)
 
     async def step(
         self, script: LuaScript, origin: Origin, lease: RoleLease, desired: DesiredState, *arguments: Argument
@@ -191,7 +199,7 @@ class ComponentStore:
 
         Raises:
             Stale: another process is the coordinator now.
-            Conflict: the desired state has changed, a member is not ready, or the target is already in force.
+            Conflict: the desired state has changed, a participant is not ready, or the target is already in force.
         """
         component = lease.role.removeprefix(leader_role(component=""))
         expected = (component, self._default(component), lease.owner, lease.term, desired.epoch)
@@ -219,14 +227,14 @@ def _decode_desired_state(values: list[bytes | int]) -> DesiredState:
     )
 
 
-def _decode_member_status(text: bytes) -> MemberStatus:
+def _decode_participant_status(text: bytes) -> ParticipantStatus:
     epoch, state, error = text.decode().split(" ", 2)
-    return MemberStatus(int(epoch), MemberState(state), error)
+    return ParticipantStatus(int(epoch), ParticipantState(state), error)
 
 
 @dataclass(slots=True)
-class ComponentMembers:
-    """A cached list of a component's members, read at most once a second. A listed member may have ended since."""
+class ComponentParticipants:
+    """A cached list of a component's participants, read at most once a second. One may have ended since."""
 
     components: ComponentStore
     workspace: str
@@ -235,9 +243,9 @@ class ComponentMembers:
     until_s: float = 0.0
 
     async def __call__(self) -> Sequence[str]:
-        """Return the names of the component's member processes, cached for `MEMBERS_EVERY_S`."""
+        """Return the names of the component's participants, cached for `PARTICIPANTS_EVERY_S`."""
         if monotonic() >= self.until_s:
             snapshot = await self.components.show(self.workspace, self.component)
-            self.processes = [member.process for member in snapshot.members]
-            self.until_s = monotonic() + MEMBERS_EVERY_S
+            self.processes = [participant.process for participant in snapshot.participants]
+            self.until_s = monotonic() + PARTICIPANTS_EVERY_S
         return self.processes

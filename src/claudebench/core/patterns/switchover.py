@@ -2,12 +2,12 @@
 
 The coordinator reads the state before each step, because a step whose reply was lost may have been applied. Each step
 names the epoch that it starts from, so it cannot be applied twice, and the term of the coordinator, so a coordinator
-that was paused is rejected after another has taken over. If a member fails or is too slow, the switchover is rolled
-back.
+that was paused is rejected after another has taken over. If a participant fails or is too slow, the switchover is
+rolled back.
 
 A component, such as event delivery, has interchangeable implementations: its strategies. A switchover replaces one
-with another. Members are the processes that run the component. The epoch is a counter that switchovers increase, so
-that the store can reject a member that missed one.
+with another. Participants are the processes that run the component. The epoch is a counter that switchovers increase,
+so that the store can reject a participant that missed one.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from claudebench.core.patterns.state import (
     GIVE_UP,
     SWITCH,
     UNDO,
-    MemberState,
+    ParticipantState,
     SwitchoverPhase,
     leader_role,
 )
@@ -38,11 +38,11 @@ from claudebench.errors import ClaudeBenchError, Conflict, Stale, TimedOut, Unav
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
 
-    from claudebench.core.patterns.state import ComponentSnapshot, ComponentStore, DesiredState, Member
+    from claudebench.core.patterns.state import ComponentSnapshot, ComponentStore, DesiredState, Participant
     from claudebench.core.store.lease import RoleLease, RoleLeases
     from claudebench.core.store.script import LuaScript
 
-NAMED_MAX = 5  # members that an error message lists
+NAMED_MAX = 5  # participants that an error message lists
 NEXT_STEP = {SwitchoverPhase.DRAINING: SWITCH, SwitchoverPhase.VERIFYING: COMPLETE, SwitchoverPhase.ROLLING_BACK: UNDO}
 
 
@@ -230,17 +230,17 @@ class Switchover:
     def _next_step(
         self, active: ActiveSwitchover, snapshot: ComponentSnapshot
     ) -> tuple[LuaScript, str] | tuple[LuaScript] | None:
-        """Return the script of the next step and its argument, or None to wait for the members."""
+        """Return the script of the next step and its argument, or None to wait for the participants."""
         desired = snapshot.desired
         phase = snapshot.desired.phase
         if phase is SwitchoverPhase.VERIFYING and snapshot.failed:
-            member = snapshot.failed[0]
-            return GIVE_UP, f"{member.process} failed: {member.status.error}"[:ERROR_MAX]
-        wanted = MemberState.RUNNING if phase is SwitchoverPhase.VERIFYING else MemberState.STOPPED
-        pending = snapshot.members_not_in(wanted)
+            participant = snapshot.failed[0]
+            return GIVE_UP, f"{participant.process} failed: {participant.status.error}"[:ERROR_MAX]
+        wanted = ParticipantState.RUNNING if phase is SwitchoverPhase.VERIFYING else ParticipantState.STOPPED
+        pending = snapshot.participants_not_in(wanted)
         if not pending:
             return (NEXT_STEP[phase],)
-        # Some members are not ready. Give up if this phase or the whole switchover has taken too long.
+        # Some participants are not ready. Give up if this phase or the whole switchover has taken too long.
         phase_s = (snapshot.now_ms - desired.since_ms) / 1000
         is_late = monotonic() > active.until_s
         if phase is SwitchoverPhase.VERIFYING:
@@ -257,7 +257,7 @@ class Switchover:
     async def _try_step(
         self, active: ActiveSwitchover, desired: DesiredState, script: LuaScript, *arguments: str
     ) -> bool:
-        """Take a step; return False if members have changed meanwhile or the outcome is unknown."""
+        """Take a step; return False if participants have changed meanwhile or the outcome is unknown."""
         try:
             step = await self.components.step(script, active.origin, active.lease, desired, *arguments)
         except (Conflict, Unavailable, TimedOut):
@@ -276,7 +276,7 @@ class Switchover:
             active.renewed_s = requested_s
 
 
-def _names(members: Sequence[Member]) -> str:
-    more = len(members) - NAMED_MAX
-    names = ", ".join(member.process for member in members[:NAMED_MAX])
+def _names(participants: Sequence[Participant]) -> str:
+    more = len(participants) - NAMED_MAX
+    names = ", ".join(participant.process for participant in participants[:NAMED_MAX])
     return f"{names} and {more} more" if more > 0 else names

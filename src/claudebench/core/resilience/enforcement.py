@@ -55,7 +55,7 @@ REASONS = frozenset({"concurrency", "rate", "loop", "circuit", "timeout"})  # er
 
 RETRY_SOON_MS = 100
 STORE = "store"  # the circuit that stands for the connection to the store
-# Aliases for the hot path, because looking up a member of an enum takes time.
+# Aliases for the hot path, because looking up a value of an enum takes time.
 SUCCESS = CallResult.SUCCESS
 IGNORED = CallResult.IGNORED
 

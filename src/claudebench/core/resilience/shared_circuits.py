@@ -39,7 +39,7 @@ LOAD_FIRST_S = 0.05
 LOAD_MAX_S = 1.0
 WAITING_MAX = 1_000  # changes that arrive while the circuits are being loaded
 
-SUCCESS = CallResult.SUCCESS  # looking up a member of an enum takes time
+SUCCESS = CallResult.SUCCESS  # looking up a value of an enum takes time
 
 
 class CircuitChange(NamedTuple):

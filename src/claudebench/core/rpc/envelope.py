@@ -46,7 +46,7 @@ _NO_STRUCTURE = bytes(set(range(256)) - set(b'[]{},"'))
 
 
 class Metadata(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
-    """Optional data about the caller and the call. Unknown members are ignored."""
+    """Optional data about the caller and the call. Unknown fields are ignored."""
 
     instance_id: OptionalInstanceId = ""
     session_id: MetadataText = ""
@@ -166,10 +166,10 @@ def _check_text_fully(body: bytes) -> None:
     """Raise `InvalidParams` for a duplicate key or a NUL character. This is the slow, exact path of `check_text`."""
 
     def check(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        members = dict(pairs)
-        if len(members) != len(pairs):
+        fields = dict(pairs)
+        if len(fields) != len(pairs):
             raise InvalidParams("an object contains the same key twice")
-        return members
+        return fields
 
     decoded = json.loads(body, object_pairs_hook=check)
     if b"\\u0000" in body and "\\u0000" in json.dumps(decoded).replace("\\\\", ""):
@@ -223,16 +223,16 @@ def read_params(body: bytes) -> msgspec.Raw:
         raise _decode_error(body, error) from None
 
 
-def read_metadata(members: dict[str, str], labels: Mapping[str, str] = NO_LABELS) -> Metadata:
-    """Return metadata that were sent as HTTP headers; `labels` names the header of each member in errors.
+def read_metadata(fields: dict[str, str], labels: Mapping[str, str] = NO_LABELS) -> Metadata:
+    """Return metadata that were sent as HTTP headers; `labels` names the header of each field in errors.
 
     Raises:
         InvalidRequest: a value is invalid.
     """
     try:
-        return msgspec.convert(members, Metadata) if members else NO_METADATA
+        return msgspec.convert(fields, Metadata) if fields else NO_METADATA
     except msgspec.ValidationError:
-        issue = find_issues(msgspec.json.encode(members), Metadata)[0]
+        issue = find_issues(msgspec.json.encode(fields), Metadata)[0]
         raise InvalidRequest(format_issue(issue | {"path": labels.get(issue["path"], issue["path"])})) from None
 
 

@@ -38,14 +38,14 @@ SCHEMAS = "#/components/schemas/{name}"
 COMMON_ERRORS = (InvalidParams, Unauthorized, Unavailable, TimedOut, Internal)
 CHANGE_ERRORS = (Conflict, LimitReached)
 ABOUT = """\
-Every command is a method of `POST /rpc` (JSON-RPC 2.0) with params by name. A request can have a member `metadata` with
+Every command is a method of `POST /rpc` (JSON-RPC 2.0) with params by name. A request can have a field `metadata` with
 `idempotencyKey`, `instanceId`, `sessionId`, `correlationId`, `causationId` and `traceparent`. The reply to a change has
 `metadata.position`, the position of its event. Every error has `data.outcome`: `done`, `not_done` or `unknown`.
 
 `x-claudebench.http` is the path of the same command over plain HTTP: POST the params; the reply is the result with
 status 200, or problem+json. Metadata are sent in the headers `Idempotency-Key`, `ClaudeBench-Instance`,
 `ClaudeBench-Session` and `traceparent`; the position is returned in the header `ClaudeBench-Position`. `POST /rpc`
-accepts the same headers; a member of `metadata` replaces its header, and a batch must not have an `Idempotency-Key`.
+accepts the same headers; a field of `metadata` replaces its header, and a batch must not have an `Idempotency-Key`.
 
 Some queries return their last result while there is no current one. `metadata` then has `degraded: true` and the age
 `ageMs`, and the response has the headers `ClaudeBench-Degraded: true` and `Age`.

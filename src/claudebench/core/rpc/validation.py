@@ -1,7 +1,7 @@
 """Explain why parameters are invalid: the path of each invalid field, the reason and the most similar valid value.
 
 This code runs only after the decoder has rejected a request, so it may be slow. An object or list is reported itself
-only if none of its members is invalid.
+only if none of its fields or items is invalid.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ TYPE_NAMES = {
 # The attributes with a type's lower and upper bound, and the unit of these bounds by type.
 BOUNDS: tuple[tuple[str, str, dict[Any, str]], ...] = (
     ("ge", "le", {}),
-    ("min_length", "max_length", {inspect.StrType: "characters", inspect.DictType: "members"}),
+    ("min_length", "max_length", {inspect.StrType: "characters", inspect.DictType: "fields"}),
 )
 VALUE_NAMES = {b"{": "an object", b"[": "a list", b'"': "a text"}
 _DECODER_ERROR = re.compile(r"(?P<message>.*?)(?: - at `(?:key` in `)?\$(?P<path>[^`]*)`)?\Z", re.DOTALL)
@@ -71,15 +71,15 @@ def format_issue(issue: Issue) -> str:
 
 
 def _check_value(value: Raw, type_: Any, path: str) -> Iterator[Issue]:
-    """Yield the issues of a value's members. If the value is invalid but no member is, yield its own issue."""
+    """Yield the issues of a value's contents. If the value is invalid but they are not, yield its own issue."""
     error = _decoder_error(value, type_)
     if not error:
         return
     bare_type, bounds = _unannotated(type_)
-    member_issues = _check_inside(value, bare_type, bounds, path)
-    if first_issue := next(member_issues, None):
+    inner_issues = _check_inside(value, bare_type, bounds, path)
+    if first_issue := next(inner_issues, None):
         yield first_issue
-        yield from member_issues
+        yield from inner_issues
     else:
         yield _locate_issue(error, path, value, type_) | _suggest_value(value, type_)
 
@@ -99,7 +99,7 @@ def _decoder(type_: Any) -> msgspec.json.Decoder[Any]:
 
 
 def _check_inside(value: Raw, type_: Any, bounds: tuple[Any, ...], path: str) -> Iterator[Issue]:
-    """Yield the issues of an object's or list's members and length. `bounds` are the type's annotations."""
+    """Yield the issues of an object's or list's contents and length. `bounds` are the type's annotations."""
     first_byte = bytes(value)[:1]
     origin = get_origin(type_) or type_
     if origin in UNION_TYPES:
@@ -134,16 +134,16 @@ def _may_be(type_: Any, first_byte: bytes, value: Raw) -> bool:
 
 def _check_struct(value: Raw, type_: Any, path: str) -> Iterator[Issue]:
     """Yield the issues of a JSON object that should be a struct: its invalid, unknown and missing fields."""
-    members = _decode(value, type=dict[str, Raw])
+    given = _decode(value, type=dict[str, Raw])
     config = (get_origin(type_) or type_).__struct_config__
     fields = {field.encode_name: field for field in msgspec.structs.fields(type_)}
-    for name, member in members.items():
+    for name, item in given.items():
         if name in fields:
-            yield from _check_value(member, fields[name].type, _join_path(path, name))
+            yield from _check_value(item, fields[name].type, _join_path(path, name))
         elif config.forbid_unknown_fields and name != config.tag_field:
             yield _unknown_field(name, _join_path(path, name), fields)
     for name, field in fields.items():
-        if field.required and name not in members:
+        if field.required and name not in given:
             yield _issue(_join_path(path, name), "is required")
 
 
@@ -158,15 +158,15 @@ def _check_dict(value: Raw, types: tuple[Any, ...], path: str) -> Iterator[Issue
     """Yield the issues of a JSON object's keys and values. `types` holds the key type and the value type."""
     key_type, value_type = types
     any_dict = dict[key_type, Any]  # type: ignore[valid-type]
-    for key, member in islice(_decode(value, type=dict[str, Raw]).items(), ITEMS_MAX):
+    for key, item in islice(_decode(value, type=dict[str, Raw]).items(), ITEMS_MAX):
         inner = _join_path(path, key)
         if error := _decoder_error(msgspec.json.encode({key: None}), any_dict):
             yield _issue(inner, explain_error(_split(error)["message"], msgspec.json.encode(key), key_type))
-        yield from _check_value(member, value_type, inner)
+        yield from _check_value(item, value_type, inner)
 
 
 def _check_length(value: Raw, type_: Any, bounds: tuple[Any, ...], path: str) -> Iterator[Issue]:
-    """Yield an issue if a list or object has fewer or more members than the annotations in `bounds` allow."""
+    """Yield an issue if a list or object has fewer or more items than the annotations in `bounds` allow."""
     if not bounds:
         return
     bounded: Any = Annotated[(type_, *bounds)]
@@ -241,18 +241,18 @@ def allowed_values(type_: Any) -> Iterator[Any]:
     if get_origin(bare) is Literal:
         yield from get_args(bare)
     elif get_origin(bare) in UNION_TYPES:
-        for member in get_args(bare):
-            if member not in (NoneType, UnsetType):
-                yield from allowed_values(member)
+        for alternative in get_args(bare):
+            if alternative not in (NoneType, UnsetType):
+                yield from allowed_values(alternative)
     elif isinstance(bare, EnumMeta):
-        yield from (member.value for member in bare)  # type: ignore[var-annotated]
+        yield from (choice.value for choice in bare)  # type: ignore[var-annotated]
 
 
 def required_prefix(type_: Any) -> str:
     """Return the prefix of all values of a type, such as `t-`; empty if it declares none."""
-    for member in _members(inspect.type_info(type_)):
-        if isinstance(member, inspect.Metadata) and member.extra and "prefix" in member.extra:
-            prefix: str = member.extra["prefix"]
+    for alternative in _alternatives(inspect.type_info(type_)):
+        if isinstance(alternative, inspect.Metadata) and alternative.extra and "prefix" in alternative.extra:
+            prefix: str = alternative.extra["prefix"]
             return prefix
     return ""
 
@@ -262,21 +262,21 @@ def _describe_type(type_: Any) -> str:
     choices = [str(value) for value in allowed_values(type_)]
     if choices:
         return f"one of {', '.join(choices)}" if len(choices) > 1 else choices[0]
-    descriptions = [_describe_member(member) for member in _members(inspect.type_info(type_))]
+    descriptions = [_describe_alternative(alternative) for alternative in _alternatives(inspect.type_info(type_))]
     return " or ".join(description for description in dict.fromkeys(descriptions) if description)
 
 
-def _members(info: inspect.Type) -> Iterator[inspect.Type]:
-    """Yield the members of a union except null; yield any other type itself."""
+def _alternatives(info: inspect.Type) -> Iterator[inspect.Type]:
+    """Yield the alternatives of a union except null; yield any other type itself."""
     union = info.type if isinstance(info, inspect.Metadata) else info
     if isinstance(union, inspect.UnionType):
-        yield from (member for member in union.types if not isinstance(member, inspect.NoneType))
+        yield from (alternative for alternative in union.types if not isinstance(alternative, inspect.NoneType))
     else:
         yield info
 
 
-def _describe_member(info: inspect.Type) -> str:
-    """Describe one member of a union, such as `a whole number from 1 to 100`; '' if its type has no name."""
+def _describe_alternative(info: inspect.Type) -> str:
+    """Describe one alternative of a union, such as `a whole number from 1 to 100`; '' if its type has no name."""
     description = ""
     while isinstance(info, inspect.Metadata):
         form = (info.extra or {}).get("form")

@@ -3,7 +3,7 @@
 A Lua file uses `k_<name>` or `k_<name>(parts)`, which is expanded when the file is loaded. The workspace is the hash
 tag, so all keys of a workspace are in one slot of a Redis Cluster.
 
-In the descriptions, `a -> b` is a hash's field and value, or a sorted set's member and score. A global key belongs to
+In the descriptions, `a -> b` is a hash's field and value, or a sorted set's element and score. A global key belongs to
 no workspace, and has `_` as its hash tag. In a tail, `{n}` is a task number, `{i}` an instance or agent session, and
 `{sig}` a sorted list of required roles.
 """
@@ -295,7 +295,7 @@ KEYS: dict[str, Key] = {
             "A consumer group's position in one partition (`pos`), and the lease on that partition (`holder`, "
             "`fence`, `untilMs`, `epoch`, `live`, `activeMs`).",
         ),
-        Key("holders", "holders:{name}", "zset", "A group's consumers: consumer -> when its membership expires."),
+        Key("holders", "holders:{name}", "zset", "A group's consumers: consumer -> when its lease expires."),
         Key(
             "suspended",
             "suspended:{name}",
@@ -361,10 +361,10 @@ KEYS: dict[str, Key] = {
             "`reason`, `sinceMs`.",
         ),
         Key(
-            "members",
+            "participants",
             "members:{name}",
             "zset",
-            "The processes that run this component: process -> when its membership expires. At most 1,000.",
+            "The processes that run this component: process -> when its lease expires. At most 1,000.",
         ),
         Key(
             "statuses",

@@ -292,12 +292,12 @@ class ShardRouter(Connection):
             return self._nodes.setdefault(node, self.address.node(*node))
 
         ranges = []
-        members = []
+        listed = []
         for first, last, *node_entries in reply:
             primary, *replicas = (address(*entry) for entry in node_entries)
             ranges.append((first, last, primary))
-            members += [(node.host, node.port) for node in (primary, *replicas)]
-        self._nodes = {node: self._nodes[node] for node in (*self.address.seeds, *members)}
+            listed += [(node.host, node.port) for node in (primary, *replicas)]
+        self._nodes = {node: self._nodes[node] for node in (*self.address.seeds, *listed)}
         ranges.sort()
         if ranges == self._ranges:
             return

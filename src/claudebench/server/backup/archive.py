@@ -174,10 +174,10 @@ def _publish(partial_file: Path, target: Path, *, overwrite: bool) -> None:
 
 
 def _add(tar: tarfile.TarFile, name: str, content: IO[bytes], size: int) -> None:
-    member = tarfile.TarInfo(name)
-    member.size = size
-    member.mode = 0o600
-    tar.addfile(member, content)
+    entry = tarfile.TarInfo(name)
+    entry.size = size
+    entry.mode = 0o600
+    tar.addfile(entry, content)
 
 
 def read_manifest(source: Path) -> BackupManifest:
@@ -204,11 +204,11 @@ def unpack(source: Path, folder: Path, report_progress: Callable[[int, int | Non
         total = sum(part.bytes for part in manifest.parts)
         done = 0
         _check_size(source, folder, total)
-        while member := _read_header(source, stream):
-            part = missing.pop(member.name, None)
+        while entry := _read_header(source, stream):
+            part = missing.pop(entry.name, None)
             if part is None:
-                raise InvalidBackup(f"{source} contains {member.name[:60]!r}, which is not in its manifest")
-            _extract(source, stream, member, part, folder / part.name)
+                raise InvalidBackup(f"{source} contains {entry.name[:60]!r}, which is not in its manifest")
+            _extract(source, stream, entry, part, folder / part.name)
             done += part.bytes
             report_progress(done, total)
         if missing:
@@ -229,11 +229,11 @@ def _check_size(source: Path, folder: Path, total: int) -> None:
 
 
 def _read_manifest(source: Path, stream: gzip.GzipFile) -> BackupManifest:
-    """Read and validate the manifest, which is the archive's first member. `source` is only for messages."""
-    member = _read_header(source, stream)
-    if member is None or member.name != MANIFEST or member.size > MANIFEST_MAX:
+    """Read and validate the manifest, which is the archive's first entry. `source` is only for messages."""
+    entry = _read_header(source, stream)
+    if entry is None or entry.name != MANIFEST or entry.size > MANIFEST_MAX:
         raise InvalidBackup(f"{source} is not a backup: it does not begin with a manifest")
-    text = b"".join(_read_content(stream, member))
+    text = b"".join(_read_content(stream, entry))
     try:
         version = msgspec.json.decode(text, type=_ManifestFormat).format
         if version < 1:
@@ -263,27 +263,27 @@ def _check_parts(source: Path, parts: list[BackupPart]) -> None:
 
 
 def _read_header(source: Path, stream: gzip.GzipFile) -> tarfile.TarInfo | None:
-    """Return the header of the next member, None at the end.
+    """Return the header of the next entry, None at the end.
 
     Only regular files are accepted. `tarfile` itself would also read links and headers of unlimited size.
     """
     block = _read_exactly(stream, tarfile.BLOCKSIZE)
     if not any(block):  # a block of zeros ends a tar file
         return None
-    member = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
-    if member.type not in REGULAR_TYPES or member.size < 0:
-        raise InvalidBackup(f"{source} contains {member.name[:60]!r}, which is not a regular file")
-    return member
+    entry = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
+    if entry.type not in REGULAR_TYPES or entry.size < 0:
+        raise InvalidBackup(f"{source} contains {entry.name[:60]!r}, which is not a regular file")
+    return entry
 
 
-def _read_content(stream: gzip.GzipFile, member: tarfile.TarInfo) -> Iterator[bytes]:
-    """Yield the content of the member whose header was just read, then advance to the next header."""
-    left = member.size
+def _read_content(stream: gzip.GzipFile, entry: tarfile.TarInfo) -> Iterator[bytes]:
+    """Yield the content of the entry whose header was just read, then advance to the next header."""
+    left = entry.size
     while left:
         chunk = _read_exactly(stream, min(left, CHUNK))
         left -= len(chunk)
         yield chunk
-    padding = -member.size % tarfile.BLOCKSIZE  # tar fills up the last block
+    padding = -entry.size % tarfile.BLOCKSIZE  # tar fills up the last block
     _read_exactly(stream, padding)
 
 
@@ -294,14 +294,14 @@ def _read_exactly(stream: gzip.GzipFile, size: int) -> bytes:
     return data
 
 
-def _extract(source: Path, stream: gzip.GzipFile, member: tarfile.TarInfo, part: BackupPart, target: Path) -> None:
-    """Write a member's content to the new file `target`, and check its size and checksum against the manifest."""
-    if member.size != part.bytes:
+def _extract(source: Path, stream: gzip.GzipFile, entry: tarfile.TarInfo, part: BackupPart, target: Path) -> None:
+    """Write an entry's content to the new file `target`, and check its size and checksum against the manifest."""
+    if entry.size != part.bytes:
         raise InvalidBackup(f"{part.name} in {source} is damaged: its size differs from the manifest")
     fd = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     digest = sha256()
     with os.fdopen(fd, "wb") as file:
-        for chunk in _read_content(stream, member):
+        for chunk in _read_content(stream, entry):
             digest.update(chunk)
             file.write(chunk)
         file.flush()

@@ -38,7 +38,7 @@ HEADERS = {
     b"traceparent": "traceparent",
 }
 HEADER_NAMES = frozenset(HEADERS)
-HEADER_LABELS = {member: f"the header {header.decode().title()}" for header, member in HEADERS.items()}
+HEADER_LABELS = {field: f"the header {header.decode().title()}" for header, field in HEADERS.items()}
 
 
 def read_clues(headers: Mapping[bytes, bytes]) -> SessionClues:
@@ -112,7 +112,7 @@ async def _dispatch_for_session(
 def read_metadata(
     headers: Mapping[bytes, bytes], in_body: envelope.Metadata = envelope.NO_METADATA
 ) -> envelope.Metadata:
-    """Return the metadata of a request; a member of `in_body` is used instead of its header.
+    """Return the metadata of a request; a field of `in_body` is used instead of its header.
 
     An invalid `traceparent` is ignored.
 

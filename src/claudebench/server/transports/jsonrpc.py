@@ -52,7 +52,7 @@ async def answer(
 ) -> HttpResponse:
     """Handle a request or batch. A notification always gets a 204.
 
-    `headers` may contain metadata, which apply to every request that has no such member of its own.
+    `headers` may contain metadata, which apply to every request that has no such field of its own.
     `is_staged` means that many other requests are running; see `stages.py`.
     """
     try:

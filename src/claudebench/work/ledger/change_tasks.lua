@@ -16,7 +16,7 @@ local function resume_asking_task(t)
   t.ready_ms = now_ms
   add_ready(t)
   store_task(t)
-  emit('task.answered', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  emit('task.answered', 't-' .. t.n, '{' .. task_fields(t) .. '}')
 end
 
 local function unfinished_dependents(t)
@@ -40,7 +40,7 @@ local function suspend(t, kind, author, text, facts)
   free_task(t)
   redis.call('HSET', k_task(t.n), 'result', question)
   redis.call('ZADD', k_asking, t.n, t.n)
-  emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}')
+  emit('task.asked', 't-' .. t.n, '{' .. task_fields(t) .. ',"result":' .. question .. '}')
 end
 
 local function describe_drop(dropped)

@@ -3,9 +3,9 @@
 A batch takes what is waiting, and never waits for more. Its size limit doubles after a pass and halves after a failure,
 like the window of Zuul.
 
-The members of a failed batch leave the queue, which continues without them. Each is checked alone, side by side. For
+The changes of a failed batch leave the queue, which continues without them. Each is checked alone, side by side. For
 one that fails, `FailedChange` finds the cause. Those that pass return as the next batch. A batch is split into halves
-instead if all its members pass alone, or if too few checks may run at once.
+instead if all its changes pass alone, or if too few checks may run at once.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 FIRST_BATCH_MIN = 4
 BATCH_MAX = 64
-SINGLES_PER_SLOT = 2  # with more members for each check worktree, halving finds a failure sooner
+SINGLES_PER_SLOT = 2  # with more changes for each check worktree, halving finds a failure sooner
 ALL_PATHS = "/"  # stands for every path in a `RepairHold`; no file has this name
 
 
@@ -75,7 +75,7 @@ class QueueEntry:
         paths: the files that it changes.
         held_by: the repair that it had to wait for when it was last tried.
         is_examined: whether it is out of the queue, because it is checked alone after a failure.
-        batchmates: the other members of its last batch that has failed and was split.
+        batchmates: the other changes of its last batch that has failed and was split.
         flaky_output: the output of a failure that has not happened again.
     """
 
@@ -104,7 +104,7 @@ class QueueEntry:
 
 
 class PlannedBatch(NamedTuple):
-    """Members of a failed batch that are checked together next, without newer arrivals.
+    """Changes of a failed batch that are checked together next, without newer arrivals.
 
     With `was_examined`, none has failed alone, so files that have failed before get a second try.
     """
@@ -283,7 +283,7 @@ class BatchLander:
         return check
 
     async def _try_to_publish(self, view: SeriesView, checked: CheckedSeries) -> None:
-        """Land a batch that has passed, or find the member that the server or the remote refuses."""
+        """Land a batch that has passed, or find the change that the server or the remote refuses."""
         try:
             await self._publish(view, checked)
         except RevisionsRefused as error:
@@ -334,7 +334,7 @@ class BatchLander:
         if record and record.is_done:  # an earlier attempt has landed it, perhaps just before it was killed
             entry.answer(LandingVerdict("landed"))
             return steps
-        if any(member.commit.change_id == change_id for member in self._batch):  # from an attempt that has just ended
+        if any(other.commit.change_id == change_id for other in self._batch):  # from an attempt that has just ended
             return steps
 
         tree = steps[-1].tree if steps else plan.tree
@@ -428,7 +428,7 @@ class BatchLander:
         self._planned[:0] = [PlannedBatch(half) for half in halves]
 
     async def _trace_failure(self, view: SeriesView, plan: RebuildPlan, failed_commit: str) -> None:
-        """Begin to examine the members of the batch that has failed, or else split it."""
+        """Begin to examine the changes of the batch that has failed, or else split it."""
         if await self._rebuild_if_outdated(view):
             return
         checker = self._repository.checker
@@ -455,7 +455,7 @@ class BatchLander:
         examination.add_done_callback(self._end_examination)
 
     async def _write_singles(self, view: SeriesView, plan: RebuildPlan) -> dict[QueueEntry, str]:
-        """Return a commit of each member alone on the series, for those that are worth checking like that."""
+        """Return a commit of each change alone on the series, for those that are worth checking like that."""
         limit = await self._repository.checker.expect_limit()
         if limit == 1 or len(self._batch) > SINGLES_PER_SLOT * limit:
             return {}
@@ -463,18 +463,18 @@ class BatchLander:
         singles = {}
         for entry in self._batch:
             merged = await replayer.apply(entry.commit, plan.tree)
-            if merged.conflicts:  # it applies only on top of another member
+            if merged.conflicts:  # it applies only on top of another change
                 continue
             commits = await replayer.write(view.tips.target, [*plan.steps, ReplayStep(entry.commit, merged.tree)])
             if not await self._series.checks.find_pass(commits[-1].id):
                 singles[entry] = commits[-1].id
         return singles
 
-    async def _examine(self, view: SeriesView, members: list[QueueEntry], singles: dict[QueueEntry, str]) -> None:
-        """Check the members of a failed batch alone. This runs without the series' turn, and moves no branch."""
+    async def _examine(self, view: SeriesView, entries: list[QueueEntry], singles: dict[QueueEntry, str]) -> None:
+        """Check the changes of a failed batch alone. This runs without the series' turn, and moves no branch."""
         checks = self._series.checks
         unchecked = set(singles)
-        cleared = list(members)
+        cleared = list(entries)
 
         async def examine(entry: QueueEntry) -> None:
             request = CheckRequest(singles[entry], entry.submission.task_id, [entry.verdict])
@@ -492,7 +492,7 @@ class BatchLander:
                     await self._act_on_failure(view, entry, request, result)
 
         try:
-            await _report_stage(members, TaskStage.CHECKING)
+            await _report_stage(entries, TaskStage.CHECKING)
             await self._repository.checker.side_by_side(*(partial(examine, entry) for entry in singles))
         except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
             self._answer_all(error)

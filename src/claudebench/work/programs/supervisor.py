@@ -9,8 +9,8 @@ Each process gets SIGTERM first, and SIGKILL ten seconds later, or after a secon
 The other end of WORKER_PIPE belongs to the worker only. When the pipe closes, the worker has ended, and all processes
 are killed at once, because another worker will get the task.
 
-On Linux the supervisor also ends processes that have left the process group. On other systems it ends only the members
-of the group.
+On Linux the supervisor also ends processes that have left the process group. On other systems it ends only those
+in the group.
 """
 
 from __future__ import annotations
@@ -140,9 +140,9 @@ def _signal_processes(number: int) -> None:
 
 
 def _find_processes() -> Iterator[int]:
-    """Yield all descendants of this process, or on other systems than Linux the members of its group."""
+    """Yield all descendants of this process, or on other systems than Linux the processes of its group."""
     if not IS_LINUX:
-        yield from _find_group_members()
+        yield from _find_group_processes()
         return
     children: dict[int, list[int]] = {}
     for name in os.listdir("/proc"):  # noqa: PTH208 - pathlib is slow to import
@@ -160,7 +160,7 @@ def _find_processes() -> Iterator[int]:
     yield from family[1:]
 
 
-def _find_group_members() -> Iterator[int]:
+def _find_group_processes() -> Iterator[int]:
     """Yield the ids of the other processes in this process group."""
     import subprocess  # noqa: PLC0415 - Linux does not need it
 

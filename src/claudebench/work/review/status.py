@@ -3,7 +3,7 @@
 A status is never stored. `derive_status` computes it from the task and the change's record. The record's `state` is
 only the last transition, and no screen shows it.
 
-To add a status, give it a member of `ChangeStatus`, a row in `STATUS_TABLE`, and a condition in `derive_status`.
+To add a status, give it a value of `ChangeStatus`, a row in `STATUS_TABLE`, and a condition in `derive_status`.
 """
 
 from __future__ import annotations

@@ -65,11 +65,11 @@ async def _list_prerequisites(server: AsyncCommands, task: Task) -> list[str]:
     A dependency that was split also stands for its parts, and one without a commit for its own dependencies.
     """
     family = await _list_family(server, task)
-    task_ids = [member.id for member in family[1:]]
-    for member in family:
-        part_ids = await _list_parts(server, member)
-        task_ids += [other for other in member.depends_on if other not in {*part_ids, *task_ids}]
-    ancestor_ids = {member.id for member in family}
+    task_ids = [relative.id for relative in family[1:]]
+    for relative in family:
+        part_ids = await _list_parts(server, relative)
+        task_ids += [other for other in relative.depends_on if other not in {*part_ids, *task_ids}]
+    ancestor_ids = {relative.id for relative in family}
     for task_id in task_ids:  # the list grows during the loop
         if len(task_ids) >= PREREQUISITES_MAX:
             break

@@ -41,7 +41,7 @@ in_event_loop = pytest.mark.asyncio(loop_scope="session")
 
 
 class Colour(StrEnum):
-    """An enum whose members equal their text."""
+    """An enum whose values equal their text."""
 
     RED = "red"
 

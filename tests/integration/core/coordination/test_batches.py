@@ -29,8 +29,8 @@ async def end_claims(url: str) -> None:
     await store.open()
     for name in ("batchclaims", "batchwork"):
         key = prefix("default") + KEYS[name].tail.format(id="import")
-        for member in await store.command("ZRANGE", key, 0, -1):
-            await store.command("ZADD", key, 1, member)
+        for element in await store.command("ZRANGE", key, 0, -1):
+            await store.command("ZADD", key, 1, element)
     await store.close()
 
 

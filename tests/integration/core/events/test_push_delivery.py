@@ -38,7 +38,7 @@ async def test_stale_reply_is_ignored(processes: DeliveryProcesses) -> None:
     """A reply with the number of an unknown push does not release the next event."""
     handler = EventRecorder()
     handler.hanging = {"slow"}
-    await processes.start_member("one", handler.subscription())
+    await processes.start_participant("one", handler.subscription())
     await processes.emit("slow", "next")
     await eventually(lambda: handler.attempts == ["slow"])
     channel = prefix(processes.workspace) + "push:one"
@@ -59,7 +59,7 @@ async def test_unanswered_event_becomes_a_dead_letter(
     monkeypatch.setattr(push, "PUSH_TIMEOUT_S", 0.2)
     monkeypatch.setattr(PushPeer, "_answer", _never)
     subscription = Subscription("g0", MINE, EventRecorder(), 1, QUICK)
-    process = await processes.start_member("one", subscription)
+    process = await processes.start_participant("one", subscription)
     await processes.emit("s")
 
     async def errors() -> list[tuple[int, str]]:
@@ -88,7 +88,7 @@ async def test_blocked_process_gets_an_event_once(
         started.append(str(getattr(event, "subject", "")))
         time.sleep(1.0)  # noqa: ASYNC251 - that is the bug
 
-    await processes.start_member("one", Subscription("g0", MINE, block, 1, QUICK))
+    await processes.start_participant("one", Subscription("g0", MINE, block, 1, QUICK))
     await processes.emit("s")
     await eventually(lambda: started)
     await processes.emit("next")

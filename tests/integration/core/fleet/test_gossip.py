@@ -11,7 +11,7 @@ from tests.support.observers import network
 
 from claudebench.core.cluster.ping import PingConnection
 from claudebench.core.cluster.servers import ServerInfo
-from claudebench.core.domains.fleet.gossip import SubjectView, list_members
+from claudebench.core.domains.fleet.gossip import SubjectView, list_nodes
 from claudebench.errors import InvalidParams
 from claudebench.testing import RawClient, Server, eventually, faults, serve
 
@@ -114,18 +114,18 @@ async def test_a_false_incarnation_does_not_replace_the_views_of_servers(asking:
     assert (server["unreachableFrom"], server.get("incarnation", 1)) == (["liar"], 1)
 
 
-def test_members_show_who_does_not_reach_them() -> None:
+def test_nodes_show_who_does_not_reach_them() -> None:
     """A subject is disputed if observers disagree, and views of an earlier incarnation do not count."""
     reports = {
         "w1": [SubjectView("s1", is_reached=True), SubjectView("w3", is_reached=False, incarnation=1)],
         "w2": [SubjectView("s1", is_reached=False), SubjectView("w3", is_reached=True, incarnation=2)],
     }
-    members = {each.id: each for each in list_members(reports, {"s1": ServerInfo("s1", "http://s1")})}
+    nodes = {each.id: each for each in list_nodes(reports, {"s1": ServerInfo("s1", "http://s1")})}
 
-    assert {name: each.status for name, each in members.items()} == {
+    assert {name: each.status for name, each in nodes.items()} == {
         "s1": "disputed",
         "w1": "unknown",
         "w2": "unknown",
         "w3": "reachable",
     }
-    assert (members["s1"].unreachable_from, members["s1"].url, members["w3"].incarnation) == (["w2"], "http://s1", 2)
+    assert (nodes["s1"].unreachable_from, nodes["s1"].url, nodes["w3"].incarnation) == (["w2"], "http://s1", 2)

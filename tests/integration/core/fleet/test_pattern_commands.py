@@ -45,8 +45,8 @@ def workspace_of(client: RawClient) -> str:
 
 
 @asynccontextmanager
-async def members(server: Server, workspace: str, *names: str) -> AsyncIterator[Connection]:
-    """Add processes as members of the component for the length of a block."""
+async def participants(server: Server, workspace: str, *names: str) -> AsyncIterator[Connection]:
+    """Add processes as participants of the component for the length of a block."""
     connection = Connection(StoreAddress(socket=str(server.data_dir / "store.sock")), ALL_SCRIPTS)
     await connection.open()
     tasks = [asyncio.create_task(create_reconciler(connection, workspace, name).run()) for name in names]
@@ -71,7 +71,7 @@ async def wait_until_running(client: RawClient, strategy: str, *names: str) -> N
 
     async def is_running() -> bool:
         view = await events_component(client)
-        running = {each["process"] for each in view["members"] if each["state"] == "running"}
+        running = {each["process"] for each in view["participants"] if each["state"] == "running"}
         return view["strategy"] == strategy and running >= set(names)
 
     await eventually(is_running)
@@ -79,7 +79,7 @@ async def wait_until_running(client: RawClient, strategy: str, *names: str) -> N
 
 async def test_switchover_completes(shared: Server, operator: RawClient) -> None:
     """A switchover reaches every process and returns the position of its last event."""
-    async with members(shared, workspace_of(operator), "a", "b"):
+    async with participants(shared, workspace_of(operator), "a", "b"):
         await wait_until_running(operator, "hybrid", "a", "b")
         result = await operator.call("pattern.switch", component="events", to="B")
         position = operator.position
@@ -90,7 +90,7 @@ async def test_switchover_completes(shared: Server, operator: RawClient) -> None
     assert {name: view[name] for name in ("strategy", "epoch", "phase")} == {
         "strategy": "distributed", "epoch": 2, "phase": "steady"
     }  # fmt: skip
-    assert {"a", "b"} <= {each["process"] for each in view["members"] if each["state"] == "running"}
+    assert {"a", "b"} <= {each["process"] for each in view["participants"] if each["state"] == "running"}
     assert "leader" not in view
     steps = (await operator.call("pattern.history"))["steps"]
     assert [(each["step"], each["from"], each["to"], each["epoch"]) for each in steps] == [
@@ -103,7 +103,7 @@ async def test_switchover_completes(shared: Server, operator: RawClient) -> None
 
 async def test_failed_switchover_returns_its_reason(shared: Server, operator: RawClient) -> None:
     """A failed switchover is rolled back; its reason is in the reply, the state and the history."""
-    async with members(shared, workspace_of(operator), "a", "b") as connection:
+    async with participants(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
         await connection.command("SADD", key_of(workspace_of(operator), "faults"), "b verify centralized")
         result = await operator.call("pattern.switch", component="events", to="A")
@@ -247,7 +247,7 @@ def shell(shared: Server, operator: RawClient, tmp_path: Path) -> Shell:
 async def test_command_line_runs_switchovers(shared: Server, operator: RawClient, shell: Shell) -> None:
     """The command line exits with 1 after a rolled back switchover and with 5 after a conflict."""
     await operator.call("task.create", text="creates the workspace")
-    async with members(shared, workspace_of(operator), "a", "b") as connection:
+    async with participants(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
         shown = await shell("server", "pattern", "show")
         switched = await shell("server", "pattern", "switch", "events", "A")
@@ -294,7 +294,7 @@ async def test_shares_are_shown(operator: RawClient, shell: Shell) -> None:
 
 async def test_terminal_shows_progress(shared: Server, operator: RawClient, shell: Shell) -> None:
     """A terminal shows the progress of a running switchover."""
-    async with members(shared, workspace_of(operator), "a", "b") as connection:
+    async with participants(shared, workspace_of(operator), "a", "b") as connection:
         await wait_until_running(operator, "hybrid", "a", "b")
         await connection.command("SADD", key_of(workspace_of(operator), "faults"), "b hang drain")
         shown = await shell.on_a_terminal("server", "pattern", "switch", "events", "A")

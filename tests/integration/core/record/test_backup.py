@@ -374,19 +374,19 @@ async def good(tmp_path_factory: pytest.TempPathFactory) -> bytes:
 def rebuild(good: bytes, change: Any) -> bytes:
     """Return a backup with changed parts."""
     with tarfile.open(fileobj=io.BytesIO(good), mode="r:gz") as tar:
-        parts = {member.name: tar.extractfile(member).read() for member in tar}  # type: ignore[union-attr]
+        parts = {entry.name: tar.extractfile(entry).read() for entry in tar}  # type: ignore[union-attr]
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w:gz") as tar:
         for name, content in change(parts).items():
-            member = tarfile.TarInfo(name)
-            member.size = len(content)
-            tar.addfile(member, io.BytesIO(content))
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            tar.addfile(entry, io.BytesIO(content))
     return out.getvalue()
 
 
-def with_manifest(members: dict[str, bytes], **changes: Any) -> dict[str, bytes]:
+def with_manifest(entries: dict[str, bytes], **changes: Any) -> dict[str, bytes]:
     """Return the parts with a changed manifest."""
-    return {**members, "manifest.json": json.dumps(json.loads(members["manifest.json"]) | changes).encode()}
+    return {**entries, "manifest.json": json.dumps(json.loads(entries["manifest.json"]) | changes).encode()}
 
 
 def with_escaping_part(parts: dict[str, bytes]) -> dict[str, bytes]:
@@ -397,14 +397,14 @@ def with_escaping_part(parts: dict[str, bytes]) -> dict[str, bytes]:
     }
 
 
-def with_member(good: bytes, name: str = "token", **header: Any) -> bytes:
-    """Return a backup with one more member at its end."""
+def with_entry(good: bytes, name: str = "token", **header: Any) -> bytes:
+    """Return a backup with one more entry at its end."""
     out = io.BytesIO(gzip.decompress(good))
     with tarfile.open(fileobj=out, mode="a", format=tarfile.GNU_FORMAT) as tar:
-        member = tarfile.TarInfo(name)
+        entry = tarfile.TarInfo(name)
         for field, value in header.items():
-            setattr(member, field, value)
-        tar.addfile(member)
+            setattr(entry, field, value)
+        tar.addfile(entry)
     return gzip.compress(out.getvalue())
 
 
@@ -472,15 +472,15 @@ DAMAGED_BACKUPS: dict[str, tuple[Any, str]] = {
         "damaged: audit.key, line",
     ),
     "an empty record": (lambda good: rebuild(good, lambda parts: with_part(parts, "record.db", b"")), "it is empty"),
-    "a link": (lambda good: with_member(good, type=tarfile.SYMTYPE, linkname="/etc/passwd"), "not a regular file"),
-    "a hard link": (lambda good: with_member(good, type=tarfile.LNKTYPE, linkname="token"), "not a regular file"),
-    "a device": (lambda good: with_member(good, type=tarfile.CHRTYPE, devmajor=1), "not a regular file"),
-    "a pipe": (lambda good: with_member(good, type=tarfile.FIFOTYPE), "not a regular file"),
-    "a folder": (lambda good: with_member(good, type=tarfile.DIRTYPE), "not a regular file"),
-    "a long name": (lambda good: with_member(good, "x" * 5_000), "not a regular file"),
-    "a sparse file": (lambda good: with_member(good, type=tarfile.GNUTYPE_SPARSE), "not a regular file"),
-    "a part twice": (lambda good: with_member(good, "token"), "which is not in its manifest"),
-    "an absolute path": (lambda good: with_member(good, "/tmp/x"), "which is not in its manifest"),
+    "a link": (lambda good: with_entry(good, type=tarfile.SYMTYPE, linkname="/etc/passwd"), "not a regular file"),
+    "a hard link": (lambda good: with_entry(good, type=tarfile.LNKTYPE, linkname="token"), "not a regular file"),
+    "a device": (lambda good: with_entry(good, type=tarfile.CHRTYPE, devmajor=1), "not a regular file"),
+    "a pipe": (lambda good: with_entry(good, type=tarfile.FIFOTYPE), "not a regular file"),
+    "a folder": (lambda good: with_entry(good, type=tarfile.DIRTYPE), "not a regular file"),
+    "a long name": (lambda good: with_entry(good, "x" * 5_000), "not a regular file"),
+    "a sparse file": (lambda good: with_entry(good, type=tarfile.GNUTYPE_SPARSE), "not a regular file"),
+    "a part twice": (lambda good: with_entry(good, "token"), "which is not in its manifest"),
+    "an absolute path": (lambda good: with_entry(good, "/tmp/x"), "which is not in its manifest"),
     "a listed rules file": (
         lambda good: rebuild(good, lambda parts: with_part(parts, "rules.toml", b"")),
         "unknown part: 'rules.toml'",

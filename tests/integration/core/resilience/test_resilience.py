@@ -119,7 +119,7 @@ async def switch(fleet: Fleet) -> None:
 
         async def is_running() -> bool:
             (view,) = (await operator.call("pattern.get", component="resilience"))["components"]
-            return [each["state"] for each in view["members"]] == ["running"] * SERVERS
+            return [each["state"] for each in view["participants"]] == ["running"] * SERVERS
 
         await eventually(is_running)
 

@@ -113,7 +113,7 @@ async def test_interruption_is_counted(store_socket: str) -> None:
     processes = DeliveryProcesses(store_socket, f"p{next(_numbers)}", Pattern.DISTRIBUTED)
     await processes.prepare()
     handler = EventRecorder()
-    process = await processes.start_member("one", handler.subscription())
+    process = await processes.start_participant("one", handler.subscription())
     await processes.emit("before")
     await eventually(lambda: handler.subjects == ["before"])
     await processes.observer.connection.command("CLIENT", "KILL", "TYPE", "pubsub")

@@ -117,7 +117,7 @@ async def test_a_key_belongs_to_one_call(
 
 
 async def test_parameter_order_does_not_matter(client: RawClient) -> None:
-    """Member order and white space do not change the identity of a call."""
+    """Field order and white space do not change the identity of a call."""
     bodies = (b'{"text":"a","priority":5}', b'{ "priority" : 5, "text" : "a" }')
     replies = [
         await client.rpc(

@@ -100,7 +100,7 @@ NOT_JSON = {
     "raw NUL": raw(b'{"text":"a\x00b"}'),
     "raw newline": raw(b'{"text":"a\nb"}'),
     "bad UTF-8 in text": raw(b'{"text":"\xff\xfe"}'),
-    "bad UTF-8 in a free member": b'{"jsonrpc":"2.0","id":1,"method":"system.health","more":"\xff"}',
+    "bad UTF-8 in a free field": b'{"jsonrpc":"2.0","id":1,"method":"system.health","more":"\xff"}',
     "bad UTF-8 in the method": b'{"jsonrpc":"2.0","id":1,"method":"task.create\xff","params":{"text":"a"}}',
     "bad UTF-8 in the id": b'{"jsonrpc":"2.0","id":"\xff","method":"task.create","params":{"text":"a"}}',
     "bad UTF-8 in a batch": b"[" + raw(b'{"text":"\xff"}') + b"]",

@@ -208,7 +208,7 @@ async def test_each_reply_of_a_batch_has_its_own_position(client: RawClient) -> 
 
 
 async def test_unknown_metadata_is_ignored(client: RawClient) -> None:
-    """Unknown members of metadata are ignored."""
+    """Unknown fields of metadata are ignored."""
     metadata = {"eventType": "task.create", "timestamp": 1732392000000, "mine": {"deep": [1]}}
 
     assert "result" in await client.rpc(request("task.create", text="a") | {"metadata": metadata})

@@ -55,10 +55,10 @@ async def client(server: Server) -> AsyncIterator[RawClient]:
 
 
 async def send(
-    client: RawClient, method: str, params: object = None, headers: dict[str, str] | None = None, **members: Any
+    client: RawClient, method: str, params: object = None, headers: dict[str, str] | None = None, **fields: Any
 ) -> RawResponse:
     """Send a request to `/mcp` in the client's workspace."""
-    message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}, **members}
+    message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}, **fields}
     return await client.post(client.path.replace("/rpc", "/mcp"), json.dumps(message).encode(), headers)
 
 

@@ -43,8 +43,8 @@ VARIES = {
     "payload",
     "rulesVersion", "recorded", "reason", "services", "durability", "version", "memoryUsage", "commands", "scripts",
     "averageLatency", "database", "position", "logEnd", "term", "recordBehindMs",
-    "mac", "key", "at", "detail", "workspace", "members", "share", "tookMs", "secret", "formerSecretUntil", "behind",
-    "behindMs", "nextRun", "upcoming", "scheduledFor", "sockets", "deliveries", "waitingMs", "workspaces",
+    "mac", "key", "at", "detail", "workspace", "participants", "share", "tookMs", "secret", "formerSecretUntil",
+    "behind", "behindMs", "nextRun", "upcoming", "scheduledFor", "sockets", "deliveries", "waitingMs", "workspaces",
     "ageMs", "leaseMs", "expiresInMs", "leader",
     "servers", "endedAt", "begin", "end", "traceparent", "spans", "traces", "token",
 }  # fmt: skip

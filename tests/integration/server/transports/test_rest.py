@@ -140,7 +140,7 @@ async def test_idempotency_key_is_shared_with_rpc(client: RawClient) -> None:
 
 
 async def test_headers_apply_to_rpc(client: RawClient) -> None:
-    """`POST /rpc` honours the headers of plain HTTP; a member of `metadata` replaces its header."""
+    """`POST /rpc` honours the headers of plain HTTP; a field of `metadata` replaces its header."""
     headers = {"Idempotency-Key": "once", "ClaudeBench-Instance": "agent-1"}
     request = {"jsonrpc": "2.0", "id": 1, "method": "task.create", "params": {"text": "a"}}
     first, again = [(await post(client, "/rpc", request, headers)).json for _ in range(2)]
@@ -249,7 +249,7 @@ async def refusals(client: RawClient) -> dict[str, RawResponse]:
 
 
 async def test_errors_are_problem_documents(client: RawClient) -> None:
-    """Each error is a problem document with the standard members and the status of its kind."""
+    """Each error is a problem document with the standard fields and the status of its kind."""
     kinds = {error_slug(each.__name__): each for each in API_ERRORS}
 
     for name, answer in (await refusals(client)).items():
@@ -284,7 +284,7 @@ async def test_invalid_header_is_named(client: RawClient, name: str, value: str,
 
 
 async def test_problem_contains_the_error_data(client: RawClient) -> None:
-    """The members of `error.data` are added to the problem and replace no standard member."""
+    """The fields of `error.data` are added to the problem and replace no standard field."""
     found = {name: answer.json for name, answer in (await refusals(client)).items()}
 
     assert (found["stale"]["current"], found["limit-reached"]["reason"]) == (3, "capacity")
@@ -553,13 +553,13 @@ async def test_names_and_messages_are_bounded(client: RawClient) -> None:
 
 
 class Left(msgspec.Struct, tag="left", forbid_unknown_fields=True):
-    """One member of a union."""
+    """One alternative of a union."""
 
     size: int
 
 
 class Right(msgspec.Struct, tag="right", forbid_unknown_fields=True):
-    """The other member of the union."""
+    """The other alternative of the union."""
 
     names: dict[str, list[int]]
 
@@ -579,5 +579,5 @@ class Nested(msgspec.Struct, forbid_unknown_fields=True):
      ({"side": 5, "parts": [{"type": "left"}, 7]}, ["side", "parts[0].size", "parts[1]"])],
 )  # fmt: skip
 async def test_invalid_field_in_a_union_or_dict_is_named(params: dict[str, Any], paths: list[str]) -> None:
-    """An invalid field inside a dictionary or a union member is listed by its full path."""
+    """An invalid field inside a dictionary or a union alternative is listed by its full path."""
     assert [each["path"] for each in find_issues(json.dumps(params).encode(), Nested)] == paths

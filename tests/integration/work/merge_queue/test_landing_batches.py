@@ -44,7 +44,7 @@ async def test_batches_shrink_to_pairs(shop: Shop) -> None:
     assert [check for check in shop.checks[1:] if " and " in check] == ["t-1 and t-2", "t-3 and t-4"]
 
 
-async def test_a_cancelled_member(shop: Shop) -> None:
+async def test_a_cancelled_change(shop: Shop) -> None:
     """A task that is cancelled during the check does not land, and the others get a new check."""
     submissions = await shop.write_each("a", "b", "c")
     shop.during_checks.append(lambda: shop.client.call("task.cancel", id="t-2"))
@@ -62,7 +62,7 @@ async def test_a_batch_outlives_a_submitter(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize(("file", "kinds"), [("red", ["check failed", "landed"]), ("fine", ["landed", "conflict"])])
-async def test_a_conflict_with_a_member(shop: Shop, file: str, kinds: list[str]) -> None:
+async def test_a_conflict_with_a_change(shop: Shop, file: str, kinds: list[str]) -> None:
     """A conflict with another waiting change counts only if that change lands."""
     first = await shop.write("t-1", {"x": "one", file: ""})
     second = await shop.write("t-2", {"x": "two"})

@@ -58,10 +58,10 @@ class ParallelShop(Shop):
         description = self.running[options["slot"]]
         is_database_busy = self.shares_database and (self.is_agent_testing or len(self.running) > 1)
         await asyncio.sleep(0)  # the other run of a trial starts now
-        for members, has_met in self._meetings:
-            if members <= Counter(self.running.values()):
+        for attendees, has_met in self._meetings:
+            if attendees <= Counter(self.running.values()):
                 has_met.set()
-            elif description in members:
+            elif description in attendees:
                 await has_met.wait()
         if self.results.get(description):
             return self.results[description].pop(0)
@@ -100,7 +100,7 @@ async def test_the_second_try_and_the_base_run_at_once(shop: Shop) -> None:
     assert len(shop.checks) == 3
 
 
-async def test_the_members_of_a_failed_batch_are_checked_at_once(shop: Shop) -> None:
+async def test_the_changes_of_a_failed_batch_are_checked_at_once(shop: Shop) -> None:
     """Each culprit fails twice, the others are checked together before they land, and the limit holds."""
     shop = ParallelShop(shop, parallel_checks=4)
     submissions = await shop.write_each("a", "red", "c", "needs-x")
@@ -110,7 +110,7 @@ async def test_the_members_of_a_failed_batch_are_checked_at_once(shop: Shop) -> 
     assert shop.slots == {1, 2, 3, 4}
 
 
-async def test_a_batch_whose_members_pass_alone_is_halved(shop: Shop) -> None:
+async def test_a_batch_whose_changes_pass_alone_is_halved(shop: Shop) -> None:
     """Of two changes that clash, the later one is overtaken."""
     shop = ParallelShop(shop, parallel_checks=4)
     kinds = await shop.submit_for_kinds(*await shop.write_each("a", "b", "excludes-a", "d"))
@@ -118,7 +118,7 @@ async def test_a_batch_whose_members_pass_alone_is_halved(shop: Shop) -> None:
 
 
 async def test_a_flaky_batch_lands_at_its_second_try(shop: Shop) -> None:
-    """Once its members have passed alone, it is not halved."""
+    """Once its changes have passed alone, it is not halved."""
     shop = ParallelShop(shop, parallel_checks=4)
     submissions = await shop.write_each("a", "b")
     shop.flaky_failures = 1
@@ -292,7 +292,7 @@ async def test_setups_that_break_each_other_blame_nobody(shop: Shop) -> None:
 
 
 async def test_a_busy_machine_runs_no_needless_check(shop: Shop) -> None:
-    """If the other member of a failed pair lands, that replaces both the second try and the check of the base."""
+    """If the other change of a failed pair lands, that replaces both the second try and the check of the base."""
     shop = ParallelShop(shop)
     shop.repository.checker.limits.save(CheckLimit(OverlapEffect.SLOWDOWN, checks=1))
     assert await shop.submit_for_kinds(*await shop.write_each("red", "b")) == ["check failed", "landed"]

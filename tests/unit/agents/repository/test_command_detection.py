@@ -185,7 +185,7 @@ def test_an_uncommitted_folder_is_no_subproject(tmp_path: Path) -> None:
     assert propose(top).check == f"(cd api && {GO})"
 
 
-def test_a_workspace_member_uses_the_lock_file_of_the_root(tmp_path: Path) -> None:
+def test_a_workspace_package_uses_the_lock_file_of_the_root(tmp_path: Path) -> None:
     """That holds for Node, uv and Cargo."""
     node = {"package.json": '{"workspaces": ["apps/*"]}', "yarn.lock": "", "apps/web/package.json": JEST}
     python = {"pyproject.toml": '[tool.uv.workspace]\nmembers = ["api"]', "uv.lock": "", "api/pyproject.toml": EXTRA}

@@ -76,7 +76,7 @@ def test_no_comment_is_lost(old: Any, new: Any, data: st.DataObject) -> None:
     ],
 )
 def test_comments_and_repeated_keys_stay_in_place(text: str, added: str) -> None:
-    """A new member follows the comments of the last one, and removing it returns the old text."""
+    """A new item follows the comments of the last one, and removing it returns the old text."""
     old = json.loads(to_strict(text))
 
     assert update(text, old | {"z": 2}) == added

@@ -395,7 +395,7 @@ def test_ordinary_lines_are_unchanged(form: str, language: Language | None) -> N
 
 
 def test_json_stays_valid() -> None:
-    """In a JSON value, secret members and secrets in texts are replaced, and the structure is kept."""
+    """In a JSON value, secret fields and secrets in texts are replaced, and the structure is kept."""
     value = {"command": [f"docker login -p {SECRET}", 7], "headers": {"apiKey": {"a": SECRET}}, "page": None}
 
     assert mask_json(value) == {"command": ["docker login -p ***", 7], "headers": {"apiKey": "***"}, "page": None}

@@ -172,7 +172,7 @@ def test_surrogate_pairs_are_accepted() -> None:
 
 
 def test_a_request_is_decoded() -> None:
-    """Params stay raw, and absent members have their defaults."""
+    """Params stay raw, and absent fields have their defaults."""
     body = b'{"jsonrpc":"2.0","id":7,"method":"task.get","params":{"id": "t-1"},"metadata":{"instanceId":"w","free":1}}'
 
     request = envelope.read_request(body)

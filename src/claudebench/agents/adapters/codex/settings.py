@@ -188,7 +188,7 @@ def _request(program: str, directory: Path, method: str, **params: Any) -> Any:
 
 
 def _send(stream: IO[bytes], **message: Any) -> None:
-    """Write one JSON-RPC message as a line. `message` holds its members, such as `id` and `method`."""
+    """Write one JSON-RPC message as a line. `message` holds its fields, such as `id` and `method`."""
     with suppress(BrokenPipeError):  # reading reports that the process has ended
         stream.write(json.dumps(message).encode() + b"\n")
         stream.flush()

@@ -38,7 +38,7 @@ ASKED = 16
 SILENT = 32
 THINKING = 64
 CALL_BITS = {"paths": WORKED | EDITED, "command": WORKED | RAN}
-"""The bits of a tool call, by the member of `hook.decided` that describes it."""
+"""The bits of a tool call, by the field of `hook.decided` that describes it."""
 State = Literal["working", "asking", "denied", "silent"]
 STATES: tuple[tuple[int, State], ...] = ((ASKED, "asking"), (DENIED, "denied"), (WORKED, "working"), (SILENT, "silent"))
 """If several bits of a slot are set, the first of these states is shown."""

@@ -130,8 +130,8 @@ def _describe(call: ToolCall) -> str:
 def _list_values(value: Any) -> str:
     """Format a JSON value like YAML, to follow `name:`. Objects, lists and multi-line texts become indented lines."""
     if isinstance(value, (dict, list)):
-        members = value.items() if isinstance(value, dict) else enumerate(value, 1)
-        block = "".join(f"\n{name}:{_list_values(member)}" for name, member in members)
+        items = value.items() if isinstance(value, dict) else enumerate(value, 1)
+        block = "".join(f"\n{name}:{_list_values(item)}" for name, item in items)
     else:
         text = value if isinstance(value, str) else _encode(value).decode()
         if "\n" not in text:

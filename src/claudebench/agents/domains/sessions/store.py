@@ -85,7 +85,7 @@ class Presence(NamedTuple):
 
 
 class Activity(NamedTuple):
-    """What a session does now, and new entries for its memory, each as the members of a JSON object."""
+    """What a session does now, and new entries for its memory, each as the fields of a JSON object."""
 
     state: Literal["working", "idle"]
     text: str

@@ -258,7 +258,7 @@ _INTO_TARGET = re.compile(r"-\w*T\w*|--no-target-directory")
 
 
 def _extracted_by_tar(command: ShellCommand) -> Iterator[PathChange]:
-    """Return the named members of an archive, or the directory into which all are extracted."""
+    """Return the named entries of an archive, or the directory into which all are extracted."""
     first, *others = command.words[1:] or [""]
     words = ("tar", first if first.startswith("-") else f"-{first}", *others)  # `tar xf` is short for `tar -xf`
     arguments = read_arguments(words, _TAR_VALUES)
@@ -267,19 +267,19 @@ def _extracted_by_tar(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _extracted_by_unzip(command: ShellCommand) -> Iterator[PathChange]:
-    """Yield the paths that `unzip -o` overwrites. Its first operand is the archive, and the others are members."""
+    """Yield the paths that `unzip -o` overwrites. Its first operand is the archive, and the others are entries."""
     arguments = read_arguments(command.words, ("-d", "-x", "-P"))
     if arguments.has("-o", abbreviated=False):  # otherwise it replaces no file without a question
         yield from _extracted(arguments.operands[1:], _value_of(_UNZIP_DIRECTORY, command.words))
 
 
-def _extracted(members: Sequence[str], directory: str) -> Iterator[PathChange]:
-    """Yield the paths that change when an archive's `members`, or all of it, are extracted into a directory.
+def _extracted(entries: Sequence[str], directory: str) -> Iterator[PathChange]:
+    """Yield the paths that change when an archive's `entries`, or all of it, are extracted into a directory.
 
     Extracting a whole archive into the working directory does not count as a change, since it usually only adds files.
     """
-    if members:
-        yield from (PathChange(join(directory, member), "tree") for member in members)
+    if entries:
+        yield from (PathChange(join(directory, entry), "tree") for entry in entries)
     else:
         # The kind "existing" only counts for a regular file, so the directory is then ignored.
         yield PathChange(directory or ".", "existing" if directory in ("", ".", "./") else "tree")

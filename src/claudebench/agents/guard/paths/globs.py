@@ -124,7 +124,7 @@ def _class_end(glob: str, start: int) -> int:
     if glob[start] != "[":
         return 0
     first = start + 2 if glob[start + 1 : start + 2] == "!" else start + 1
-    return glob.find("]", first + 1) + 1  # the first member may itself be `]`
+    return glob.find("]", first + 1) + 1  # the first character may itself be `]`
 
 
 def _class(body: str) -> str:

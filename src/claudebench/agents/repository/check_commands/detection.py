@@ -76,7 +76,7 @@ def propose(top: Path, directory: str = "") -> ProposedCommands:
         if steps.run:  # the folder's own project comes last, and so wins
             run = _join_steps([steps.run], folder, start)
         sources.append(str(folder.path / steps.source))
-    # The members of a workspace have the same setup.
+    # The packages of a workspace have the same setup.
     return ProposedCommands(" && ".join(dict.fromkeys(setup)), " && ".join(check), ", ".join(sources), run)
 
 

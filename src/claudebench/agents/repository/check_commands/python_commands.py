@@ -83,7 +83,7 @@ def _use_uv(folder: ProjectFolder, test: str) -> CommandSteps | None:
         return None
     options = _select_groups(folder) + [f"--extra {name}" for name in _list_extras(folder)]
     if root.table(PYPROJECT, "tool", "uv", "workspace"):
-        options.append("--all-packages")  # the members share one environment, and often the root's tools
+        options.append("--all-packages")  # the packages share one environment, and often the root's tools
     if test == PYTEST and '"pytest' not in folder.read(PYPROJECT) + root.read(PYPROJECT):
         test = f"--with pytest {test}"
     run = _choose_run_command(folder, prefix="uv run --locked")

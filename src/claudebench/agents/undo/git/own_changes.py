@@ -150,7 +150,7 @@ def _join_stopped_calls(records: dict[int, HeadRecord]) -> dict[int, HeadRecord]
         else:  # somebody else has begun or continued the operation
             calls = []
         if len(calls) > 1 and not record.after.is_stopped:
-            moves = [move for member in calls for move in records[member].moves]
+            moves = [move for call_id in calls for move in records[call_id].moves]
             joined |= dict.fromkeys(calls, HeadRecord(records[calls[0]].before, record.after, moves))
     return joined
 

@@ -217,7 +217,7 @@ def _ends_with_or(statement: Statement) -> bool:
     """Whether a statement has the form `... || command`."""
     if not isinstance(statement, AndOrList):
         return False
-    last_operator, _ = statement.members[-1]
+    last_operator, _ = statement.commands[-1]
     return last_operator == "||"
 
 

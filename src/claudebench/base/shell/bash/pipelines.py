@@ -27,27 +27,27 @@ if TYPE_CHECKING:
 
 def visit_list(visitor: Visitor, node: AndOrList) -> None:
     """Visit commands joined by `&&` and `||`, tracking the assignments that may be skipped."""
-    for operator, member in node.members:
+    for operator, command in node.commands:
         if operator == "||":
             visitor.mark_changes_uncertain()
             with visitor.conditional_branch(whole=True):
-                _visit_after_failure(visitor, member)
+                _visit_after_failure(visitor, command)
             continue
         before = dict(visitor.scope.variables)
-        visitor.visit_statement(member)
+        visitor.visit_statement(command)
         if operator and visitor.scope.variables != before:
             _record_conditional_changes(visitor, before)
 
 
-def _visit_after_failure(visitor: Visitor, member: Statement) -> None:
+def _visit_after_failure(visitor: Visitor, command: Statement) -> None:
     """Visit the statement after `||`. If the failed command was `cd`, it runs in the previous directory."""
     cd_target = visitor.scope.directory
     last = visitor.state.commands[-1] if visitor.state.commands else None
     if last is None or last.program != "cd" or cd_target != resolve_directory(last.directory, last.words[-1]):
-        visitor.visit_statement(member)
+        visitor.visit_statement(command)
         return
     visitor.scope.directory = last.directory
-    visitor.visit_statement(member)
+    visitor.visit_statement(command)
     if visitor.scope.directory == last.directory:
         visitor.scope.directory = cd_target
 
@@ -65,21 +65,21 @@ def _record_conditional_changes(visitor: Visitor, before: dict[str, VariableValu
 
 
 def visit_pipeline(visitor: Visitor, node: ShellPipeline) -> None:
-    """Visit the members of a pipeline, each with the output of those before it as standard input."""
+    """Visit the stages of a pipeline, each with the output of those before it as standard input."""
     commands = visitor.state.commands
     pipeline_start = len(commands)
-    member_start = pipeline_start
+    stage_start = pipeline_start
     stdin = visitor.scope.stdin
-    for index, member in enumerate(node.members):
+    for index, stage in enumerate(node.stages):
         if index:
-            stdin = piped_input(commands[member_start:], (pipeline_start, len(commands)))
-        member_start = len(commands)
+            stdin = piped_input(commands[stage_start:], (pipeline_start, len(commands)))
+        stage_start = len(commands)
         with visitor.subshell():
             visitor.scope.background = True
             visitor.scope.stdin = stdin
-            if member_start > pipeline_start:
-                visitor.scope.upstream = (pipeline_start, member_start)
-            visitor.visit_statement(member)
+            if stage_start > pipeline_start:
+                visitor.scope.upstream = (pipeline_start, stage_start)
+            visitor.visit_statement(stage)
 
 
 def visit_background_job(visitor: Visitor, node: BackgroundJob) -> None:

@@ -94,11 +94,11 @@ class DeclarationCommand(SyntaxNode):
 
 
 class ShellPipeline(SyntaxNode):
-    members: list[Statement]
+    stages: list[Statement]
 
 
 class AndOrList(SyntaxNode):
-    members: list[tuple[str, Statement]]  # each with the operator before it: "", `&&` or `||`
+    commands: list[tuple[str, Statement]]  # each with the operator before it: "", `&&` or `||`
 
 
 class BackgroundJob(SyntaxNode):

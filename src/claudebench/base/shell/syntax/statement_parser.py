@@ -124,13 +124,13 @@ class _StatementParser(BashWordParser):
 
     def _read_list(self, token: str) -> tuple[Statement, str]:
         """Read pipelines, beginning at `token`. Also return the token after them."""
-        members: list[tuple[str, Statement]] = []
+        commands: list[tuple[str, Statement]] = []
         operator = ""
         while True:
             pipeline, token = self._read_pipeline(token)
-            members.append((operator, pipeline))
+            commands.append((operator, pipeline))
             if token not in ("&&", "||"):
-                statement = AndOrList(members) if operator else pipeline
+                statement = AndOrList(commands) if operator else pipeline
                 return statement, token
             self.index += len(token)
             operator = token
@@ -141,11 +141,11 @@ class _StatementParser(BashWordParser):
         while token == "!" or (token == "time" and self._peek_text(_TIME)):  # with other options, `time` is the program
             self.index += len(self._peek_text(_TIME) or token)
             token = self._peek() if self.spend() else ""
-        members = [self._read_command(token)]
+        stages = [self._read_command(token)]
         while (token := self._peek()) in ("|", "|&"):
             self.index += len(token)
-            members.append(self._read_command(self._peek_after_newlines()))
-        statement = ShellPipeline(members) if len(members) > 1 else members[0]
+            stages.append(self._read_command(self._peek_after_newlines()))
+        statement = ShellPipeline(stages) if len(stages) > 1 else stages[0]
         return statement, token
 
     def _read_command(self, token: str) -> Statement:

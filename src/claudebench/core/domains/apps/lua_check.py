@@ -26,7 +26,7 @@ ALLOWED_FLAGS = ("allow-oom",)
 _FORBIDDEN = """
     K KEYS _G _ENV server debug package require module load loadstring loadfile dofile getfenv setfenv rawset
 """
-_ALLOWED_MEMBERS = frozenset({"sha1hex", "error_reply", "status_reply", "log", "LOG_WARNING", "LOG_NOTICE"})
+_ALLOWED_ATTRIBUTES = frozenset({"sha1hex", "error_reply", "status_reply", "log", "LOG_WARNING", "LOG_NOTICE"})
 _RESERVED = """
     and break do else elseif end false for function goto if in local nil not or repeat return then true until
     while redis emit refuse now_ms once_key fingerprint
@@ -144,14 +144,14 @@ def _check_name(name: str, tokens: list[LuaToken], index: int, scope: AppLuaScop
 
 def _check_redis(name: str, tokens: list[LuaToken], index: int) -> None:
     """Check that the `redis` at `tokens[index]` begins a harmless helper, or an allowed command on the app's keys."""
-    member = _text_at(tokens, index + 2) if _text_at(tokens, index + 1) == "." else ""
-    if member in _ALLOWED_MEMBERS:
+    attribute = _text_at(tokens, index + 2) if _text_at(tokens, index + 1) == "." else ""
+    if attribute in _ALLOWED_ATTRIBUTES:
         return
-    if member not in {"call", "pcall"} or _text_at(tokens, index + 3) != "(":
+    if attribute not in {"call", "pcall"} or _text_at(tokens, index + 3) != "(":
         raise ScriptError(f"{name}.lua: apps can use redis only as redis.call('COMMAND', k_<name>, ...)")
     first, *arguments = _arguments(tokens, index + 4)
     if len(first) != 1 or first[0].kind != "text":
-        raise ScriptError(f"{name}.lua: the command of redis.{member} must be a quoted string")
+        raise ScriptError(f"{name}.lua: the command of redis.{attribute} must be a quoted string")
     command = first[0].text[1:-1].upper()
     if command not in KEY_COUNTS:
         raise ScriptError(f"{name}.lua: apps cannot call {command}")

@@ -248,7 +248,7 @@ def encode_detail(payload: bytes, type_: str = "", *, may_have_secret: bool = Tr
         value = _decode(masked)
         detail = _encode(_mask_value(value, depth=0))
         if len(detail) > DETAIL_MAX and isinstance(value, dict):
-            summary = {name: _summarize(member) for name, member in value.items()}
+            summary = {name: _summarize(field) for name, field in value.items()}
             detail = _encode(_mask_value(summary, depth=0) | _digest(payload))
     except (msgspec.DecodeError, RecursionError, UnicodeError):
         detail = b""
@@ -276,11 +276,11 @@ def _mask_value(value: Any, depth: int) -> Any:
     if depth == DEPTH_MAX:
         return _summarize(value)
     if isinstance(value, dict):
-        members = {
-            name[:TEXT_MAX]: MASK if is_secret_name(name) else _mask_value(member, depth + 1)
-            for name, member in list(value.items())[:ITEMS_MAX]
+        fields = {
+            name[:TEXT_MAX]: MASK if is_secret_name(name) else _mask_value(field, depth + 1)
+            for name, field in list(value.items())[:ITEMS_MAX]
         }
-        return members if len(value) <= ITEMS_MAX else {**members, "...": f"{len(value)} members"}
+        return fields if len(value) <= ITEMS_MAX else {**fields, "...": f"{len(value)} members"}
     if isinstance(value, list):
         items = [_mask_value(item, depth + 1) for item in value[:ITEMS_MAX]]
         return items if len(value) <= ITEMS_MAX else [*items, _summarize(value)]

@@ -142,7 +142,7 @@ class GossipAccepted(msgspec.Struct, frozen=True):
 ACCEPTED = GossipAccepted(accepted=True)
 
 
-class FleetMember(msgspec.Struct, rename="camel", omit_defaults=True):
+class FleetNode(msgspec.Struct, rename="camel", omit_defaults=True):
     """A server or instance. `status` is `disputed` if some observers reach it and others do not.
 
     `unreachableFrom` has at most 10 of the observers that do not reach it. Only servers have a `url`.
@@ -165,8 +165,8 @@ class PartitionState(msgspec.Struct):
 class GossipView(msgspec.Struct):
     """The running servers, the instances in reports, and the partitions. `converged` is whether all observers agree."""
 
-    servers: list[FleetMember]
-    instances: list[FleetMember]
+    servers: list[FleetNode]
+    instances: list[FleetNode]
     partitions: list[PartitionState]
     converged: bool
 
@@ -199,18 +199,18 @@ async def view(request: EmptyRequest, context: Context, gossip: GossipStore, ser
         if context.identity.may_use(gossip.workspace):  # the sides can contain its instances
             partitions.append(partition)
         reports |= {name: views for name, views in server_reports.items() if name in servers.known}
-    members = list_members(reports, servers.known)
+    nodes = list_nodes(reports, servers.known)
     return GossipView(
-        servers=[member for member in members if member.id in servers.known],
-        instances=[member for member in members if member.id not in servers.known],
+        servers=[node for node in nodes if node.id in servers.known],
+        instances=[node for node in nodes if node.id not in servers.known],
         partitions=[
             PartitionState(iso(partition.since_ms), partition.sides) for partition in partitions if partition.sides
         ],
-        converged=all(member.status != "disputed" for member in members),
+        converged=all(node.status != "disputed" for node in nodes),
     )
 
 
-def list_members(reports: Reports, servers: Mapping[str, ServerInfo]) -> list[FleetMember]:
+def list_nodes(reports: Reports, servers: Mapping[str, ServerInfo]) -> list[FleetNode]:
     """Return all servers, observers and subjects. Only the views of the newest incarnation of a subject count."""
     views = [(observer, view) for observer, observer_views in reports.items() for view in observer_views]
     newest: dict[str, int] = {}
@@ -223,7 +223,7 @@ def list_members(reports: Reports, servers: Mapping[str, ServerInfo]) -> list[Fl
             observers = reached_by if view.is_reached else missed_by
             observers[view.subject].append(observer)
     return [
-        FleetMember(
+        FleetNode(
             name,
             _status(reached_by[name], missed_by[name]),
             newest.get(name, 1),

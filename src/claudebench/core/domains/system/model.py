@@ -89,10 +89,10 @@ class PatternShow(EmptyRequest):
     component: ComponentFilter = ""
 
 
-class ComponentMember(msgspec.Struct, rename="camel"):
+class ComponentParticipant(msgspec.Struct, rename="camel"):
     """A server process that runs the component. `epoch` is the epoch for which it reported `state`.
 
-    Its membership expires at `leaseUntil` unless the process renews it.
+    Its lease expires at `leaseUntil` unless the process renews it.
     """
 
     process: str
@@ -113,7 +113,7 @@ class ComponentStatus(msgspec.Struct, rename="camel"):
     strategy: str
     epoch: int
     phase: str
-    members: list[ComponentMember]
+    participants: list[ComponentParticipant]
     target: str | UnsetType = UNSET
     former: str | UnsetType = UNSET
     reason: str | UnsetType = UNSET

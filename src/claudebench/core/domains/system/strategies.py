@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from claudebench.core.log.event import Event
-    from claudebench.core.patterns.state import ComponentSnapshot, Member
+    from claudebench.core.patterns.state import ComponentSnapshot, Participant
 
 EVENT_PREFIX = "pattern.switch."
 PATTERN_LETTERS = {Pattern.CENTRALIZED: "A", Pattern.DISTRIBUTED: "B", Pattern.HYBRID: "C"}
@@ -56,9 +56,13 @@ class SwitchoverEvent(EventPayload):
 
 
 EVENTS = (
-    EventType("pattern.switch.started", "a switchover began; the members stop the current strategy", SwitchoverEvent),
-    EventType("pattern.switch.switched", "all members have stopped; they start the new strategy", SwitchoverEvent),
-    EventType("pattern.switch.completed", "all members run the new strategy and have verified it", SwitchoverEvent),
+    EventType(
+        "pattern.switch.started", "a switchover began; the participants stop the current strategy", SwitchoverEvent
+    ),
+    EventType("pattern.switch.switched", "all participants have stopped; they start the new strategy", SwitchoverEvent),
+    EventType(
+        "pattern.switch.completed", "all participants run the new strategy and have verified it", SwitchoverEvent
+    ),
     EventType(
         "pattern.switch.rolling_back", "the new strategy failed or took too long; it is stopped", SwitchoverEvent
     ),
@@ -92,7 +96,7 @@ def _component_status(name: str, snapshot: ComponentSnapshot) -> model.Component
         strategy=desired.strategy,
         epoch=desired.epoch,
         phase=desired.phase,
-        members=list(map(_component_member, snapshot.members)),
+        participants=list(map(_component_participant, snapshot.participants)),
         target=desired.target or UNSET,
         former=desired.former or UNSET,
         reason=desired.reason or UNSET,
@@ -101,10 +105,10 @@ def _component_status(name: str, snapshot: ComponentSnapshot) -> model.Component
     )
 
 
-def _component_member(member: Member) -> model.ComponentMember:
-    status = member.status
-    return model.ComponentMember(
-        member.process, status.state, status.epoch, iso(member.until_ms), error=status.error or UNSET
+def _component_participant(participant: Participant) -> model.ComponentParticipant:
+    status = participant.status
+    return model.ComponentParticipant(
+        participant.process, status.state, status.epoch, iso(participant.until_ms), error=status.error or UNSET
     )
 
 
@@ -187,7 +191,7 @@ def _share(label: Pattern | Consistency, count: int, total: int) -> model.Patter
 
 
 COMMANDS = (show, switch, history, shares)
-_COMPONENT = {"component": "events", "strategy": "hybrid", "epoch": 0, "phase": "steady", "members": []}
+_COMPONENT = {"component": "events", "strategy": "hybrid", "epoch": 0, "phase": "steady", "participants": []}
 _SWITCH = {"component": "events", "to": "centralized"}
 _SWITCHED = {"component": "events", "from": "hybrid", "to": "centralized", "outcome": "completed", "tookMs": 412}
 EXAMPLES = {

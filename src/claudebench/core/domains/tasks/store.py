@@ -122,7 +122,7 @@ class TaskListQuery(msgspec.Struct, omit_defaults=True):
 
 
 class TaskChanges(msgspec.Struct, omit_defaults=True):
-    """The argument of update.lua. Texts and the values of `metadata` are JSON; `changed` has members of the event."""
+    """The argument of update.lua. Texts and the values of `metadata` are JSON; `changed` has fields of the event."""
 
     changed: str
     is_person: bool  # the caller is a user, who may reopen a dead letter

@@ -1,4 +1,4 @@
--- component_begin: starts a switchover to another strategy. The members drain and stop the current one.
+-- component_begin: starts a switchover to another strategy. The participants drain and stop the current one.
 --
 -- uses  presence sweep component event
 -- ARGV  given_ms actor meta component default owner term epoch target

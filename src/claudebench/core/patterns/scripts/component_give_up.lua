@@ -1,4 +1,4 @@
--- component_give_up: rolls a switchover back. If the target was started, the members stop it first.
+-- component_give_up: rolls a switchover back. If the target was started, the participants stop it first.
 --
 -- flags  allow-oom
 -- uses  component event
@@ -10,7 +10,7 @@ local is_draining = desired.phase == 'draining'
 local refusal = not_at(desired, is_draining and 'draining' or 'verifying')
 if refusal then return refusal end
 desired.reason = reason
-if is_draining then -- no member has started the target, so the rollback is complete at once
+if is_draining then -- no participant has started the target, so the rollback is complete at once
   desired.phase = 'steady'
   return {emit('pattern.switch.rolled_back', component, enter_phase(desired, 1)), desired.epoch}
 end

@@ -1,10 +1,10 @@
--- component_switch: puts the target strategy in force after every member has stopped the former one.
+-- component_switch: puts the target strategy in force after every participant has stopped the former one.
 --
 -- flags  allow-oom
 -- uses  component event
 -- ARGV  given_ms actor meta component default owner term epoch
 -- Returns {position, epoch}; fails with STALE for a former coordinator, with CONFLICT if the component is not draining
--- at this epoch, or a live member has not stopped.
+-- at this epoch, or a live participant has not stopped.
 local desired = read_desired()
 local refusal = not_at(desired, 'draining') or not_all(desired, 'stopped')
 if refusal then return refusal end

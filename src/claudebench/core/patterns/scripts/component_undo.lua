@@ -1,10 +1,10 @@
--- component_undo: puts the former strategy in force again after every member has stopped the target.
+-- component_undo: puts the former strategy in force again after every participant has stopped the target.
 --
 -- flags  allow-oom
 -- uses  component event
 -- ARGV  given_ms actor meta component default owner term epoch
 -- Returns {position, epoch}; fails with STALE for a former coordinator, with CONFLICT if the component is not
--- rolling back at this epoch, or a live member has not stopped.
+-- rolling back at this epoch, or a live participant has not stopped.
 local desired = read_desired()
 local refusal = not_at(desired, 'rolling_back') or not_all(desired, 'stopped')
 if refusal then return refusal end

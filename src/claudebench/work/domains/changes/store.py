@@ -307,7 +307,7 @@ def _read_series(packed: bytes) -> SeriesRecord:
     return SeriesRecord(**{name: stored[name] for name in SeriesRecord.__struct_fields__ if name in stored})
 
 
-def _read_record(  # noqa: PLR0917 - the members of a script's reply
+def _read_record(  # noqa: PLR0917 - the fields of a script's reply
     packed: bytes,
     details: bytes | None = None,
     comments: bytes | None = None,

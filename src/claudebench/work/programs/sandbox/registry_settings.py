@@ -125,7 +125,7 @@ class CredentialFilter:
         if isinstance(value, list):
             return [self._filter_toml(element) for element in value if self._keeps("", element)]
         if isinstance(value, dict):
-            return {name: self._filter_toml(member) for name, member in value.items() if self._keeps(name, member)}
+            return {name: self._filter_toml(field) for name, field in value.items() if self._keeps(name, field)}
         return value
 
     def _filter_lines(self, text: str) -> Iterator[str]:

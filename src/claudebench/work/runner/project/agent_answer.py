@@ -139,6 +139,6 @@ def _read_command(file: Path) -> str:
     if not statements:
         return ""
     for statement in statements[:-1]:
-        if isinstance(statement, AndOrList) and statement.members[-1][0] == "&&":
+        if isinstance(statement, AndOrList) and statement.commands[-1][0] == "&&":
             raise ValueError(f"{file.name} joins commands with &&, which hides a failure; give each its own line")
     return to_script(command) if ";" in command else command  # the agent has tried it with `sh -e`

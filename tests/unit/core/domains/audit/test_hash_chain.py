@@ -245,8 +245,8 @@ def test_detail_length_is_limited() -> None:
     assert encode_detail(b'{"id":"t-1",  "text":"kept"}') == '{"id":"t-1",  "text":"kept"}'
 
 
-def test_detail_of_long_payload_keeps_short_members() -> None:
-    """The detail of a long payload keeps its short members and counts the others."""
+def test_detail_of_long_payload_keeps_short_fields() -> None:
+    """The detail of a long payload keeps its short fields and counts the others."""
     lost = [{"id": f"1772355600000-{n}", "type": "task.created", "subject": f"t-{n}"} for n in range(57)]
     payload = json.dumps({"from": "1-0", "to": "2-0", "total": 57, "lost": lost, "apiKey": "hunter2"}).encode()
 

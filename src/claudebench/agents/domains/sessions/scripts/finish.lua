@@ -44,7 +44,7 @@ if outcome == 'given_back' then return {give_back(t, 'released'), t.n} end
 if outcome == 'completed' then
   finish(t, 'completed', 'result', result)
   after_completion(t)
-  return {emit('task.completed', id, '{' .. task_members(t) .. ',"fenced":true,"result":' .. result .. '}'), t.n}
+  return {emit('task.completed', id, '{' .. task_fields(t) .. ',"fenced":true,"result":' .. result .. '}'), t.n}
 end
 finish(t, 'failed', 'error', summary)
-return {emit('task.failed', id, '{' .. task_members(t) .. ',"fenced":true,"error":' .. summary .. '}'), t.n}
+return {emit('task.failed', id, '{' .. task_fields(t) .. ',"fenced":true,"error":' .. summary .. '}'), t.n}

@@ -69,7 +69,7 @@ if is_new then
   store_task(t, 'worker', actor, 'since', string.format('%d', now_ms), 'former', former)
   set_work(actor, 'task', t.n)
   notify_planner(t)
-  position = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  position = emit('task.claimed', 't-' .. t.n, '{' .. task_fields(t) .. '}')
 end
 
 local progress = load_progress(t)

@@ -5,7 +5,7 @@
 -- KEYS  inst session recent alive memory
 -- ARGV  given_ms instance state activity kind subject is_calling repository checkout ...
 -- `state` is working, idle or '' (unchanged). `is_calling` is 1 while a tool call runs, '' without a hook. Further
--- arguments are entries for the memory, as the members of a JSON object without its time; an older entry that is equal
+-- arguments are entries for the memory, as the fields of a JSON object without its time; an older entry that is equal
 -- is replaced.
 -- Returns 1, or 0 if the session has ended.
 if redis.call('EXISTS', k_session(instance)) == 0 then return 0 end

@@ -76,7 +76,7 @@ local function edit_task(t, todo)
   for name, value in pairs(edits) do
     store_task(t, name, value)
     emit('task.updated', 't-' .. t.n,
-      '{' .. task_members(t) .. ',"changed":["' .. name .. '"],"patch":{"' .. name .. '":' .. value .. '}}')
+      '{' .. task_fields(t) .. ',"changed":["' .. name .. '"],"patch":{"' .. name .. '":' .. value .. '}}')
   end
 end
 
@@ -110,7 +110,7 @@ end
 local function cancel_task(t)
   local reason = '"the agent removed this todo from its list"'
   finish(t, 'cancelled', 'error', reason)
-  emit('task.cancelled', 't-' .. t.n, '{' .. task_members(t) .. ',"error":' .. reason .. '}')
+  emit('task.cancelled', 't-' .. t.n, '{' .. task_fields(t) .. ',"error":' .. reason .. '}')
 end
 
 local function emit_list()

@@ -31,4 +31,4 @@ own_task(t, instance)
 redis.call('ZADD', k_reserved(instance), rank(t), t.n)
 store_task(t)
 redis.pcall('PUBLISH', k_wake, 'instance ' .. instance)
-return {emit('task.assigned', 't-' .. t.n, '{' .. task_members(t) .. '}'), t.epoch, now_ms}
+return {emit('task.assigned', 't-' .. t.n, '{' .. task_fields(t) .. '}'), t.epoch, now_ms}

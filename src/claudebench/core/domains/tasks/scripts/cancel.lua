@@ -13,5 +13,5 @@ if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 
 before_giving_up(t)
 before_cancellation(t)
 finish(t, 'cancelled', 'error', reason)
-local payload = '{' .. task_members(t) .. ',"error":' .. reason .. '}'
+local payload = '{' .. task_fields(t) .. ',"error":' .. reason .. '}'
 return {emit('task.cancelled', 't-' .. t.n, payload), t.n, unpack(stored(n))}

@@ -56,7 +56,7 @@ for count = 1, room or tonumber(claims_max) do
   if not t then break end
   begin(t, actor, lease_ms)
   local row = store_task(t)
-  reply[1] = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  reply[1] = emit('task.claimed', 't-' .. t.n, '{' .. task_fields(t) .. '}')
   local fields = redis.call('HMGET', k_task(t.n), 'doc', 'text', 'metadata', 'description', 'arguments')
   reply[#reply + 1] = t.n
   for _, value in ipairs({row, unpack(fields)}) do

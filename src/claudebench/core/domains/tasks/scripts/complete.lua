@@ -20,5 +20,5 @@ finish(t, 'completed', 'result', result)
 after_completion(t)
 local fenced = epoch ~= '' and 'true' or 'false'
 local result_json = result ~= '' and result or 'null,"resultGiven":false'
-local payload = '{' .. task_members(t) .. ',"fenced":' .. fenced .. ',"result":' .. result_json .. '}'
+local payload = '{' .. task_fields(t) .. ',"fenced":' .. fenced .. ',"result":' .. result_json .. '}'
 return {emit('task.completed', 't-' .. t.n, payload), t.status, t.finished_ms}

@@ -11,11 +11,11 @@ local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
 
 if retryable == '1' and free_for_retry(t) then
-  return {emit('task.released', 't-' .. t.n, '{' .. task_members(t) .. ',"reason":"failed","error":' .. error .. '}'),
+  return {emit('task.released', 't-' .. t.n, '{' .. task_fields(t) .. ',"reason":"failed","error":' .. error .. '}'),
     t.status, 0}
 end
 t.dead = retryable == '1'
 finish(t, 'failed', 'error', error)
 local fenced = epoch ~= '' and 'true' or 'false'
-local payload = '{' .. task_members(t) .. ',"fenced":' .. fenced .. ',"error":' .. error .. '}'
+local payload = '{' .. task_fields(t) .. ',"fenced":' .. fenced .. ',"error":' .. error .. '}'
 return {emit('task.failed', 't-' .. t.n, payload), t.status, t.finished_ms}

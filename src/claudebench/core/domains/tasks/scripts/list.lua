@@ -8,9 +8,9 @@
 -- `score` and the first `n` are taken from the last entry that was read. It reads at most READS_MAX entries, so a
 -- filtered page can be short.
 
--- A page is a merge of several sorted sets, by score and then by member. A source is a reader of one of them: `first`
--- and `last` are the ranks that it has not fetched yet, `chunk` has the fetched members and scores, and `at` is the
--- position of the current member in `chunk`.
+-- A page is a merge of several sorted sets, by score and then by element. A source is a reader of one of them: `first`
+-- and `last` are the ranks that it has not fetched yet, `chunk` has the fetched elements and scores, and `at` is the
+-- position of the current element in `chunk`.
 local CHUNK = 50
 
 -- Fetches the next chunk of a source. Returns its first task number, or nil at the end.

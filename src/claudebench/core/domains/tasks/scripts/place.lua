@@ -109,7 +109,7 @@ local function reserve(t, worker)
   redis.call('ZADD', k_reserved(worker.i), rank(t), t.n)
   mark_placed(t)
   store_task(t)
-  emit('task.assigned', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  emit('task.assigned', 't-' .. t.n, '{' .. task_fields(t) .. '}')
   redis.pcall('PUBLISH', k_wake, 'instance ' .. worker.i)
   worker.held = worker.held + 1
   worker.reserved = worker.reserved + 1

@@ -23,7 +23,7 @@ if refusal then return refusal end
 if has_new_agent then
   set_agent(t, choice)
   local patch = '"changed":["agent"],"patch":' .. cjson.encode({agent = choice})
-  emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. patch .. '}')
+  emit('task.updated', 't-' .. t.n, '{' .. task_fields(t) .. ',' .. patch .. '}')
 end
 if not reopen_with_work(t) then retry_task(t) end
 after_retry(t)

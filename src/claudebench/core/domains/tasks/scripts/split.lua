@@ -34,5 +34,5 @@ if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
 t.waiting = #parts
 t.options.split_epoch = t.epoch
 free_task(t)
-local payload = '{' .. task_members(t) .. ',"from":"' .. last_holder .. '","reason":"split"}'
+local payload = '{' .. task_fields(t) .. ',"from":"' .. last_holder .. '","reason":"split"}'
 return {emit('task.released', 't-' .. t.n, payload), t.n, unpack(stored(n))}

@@ -18,5 +18,5 @@ local last_holder = t.owner
 if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
 if denied == '1' then deny_for(t, last_holder) end
 free_task(t)
-local payload = '{' .. task_members(t) .. ',"from":"' .. last_holder .. '","reason":"unassigned"}'
+local payload = '{' .. task_fields(t) .. ',"from":"' .. last_holder .. '","reason":"unassigned"}'
 return {emit('task.released', 't-' .. t.n, payload), t.n, unpack(stored(n))}

@@ -109,14 +109,14 @@ local position
 drop_unchanged(t, new)
 if new.text or new.priority or new.metadata or new.description or new.labels or new.agent then
   apply(t, new)
-  position = emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. new.changed .. '}')
+  position = emit('task.updated', 't-' .. t.n, '{' .. task_fields(t) .. ',' .. new.changed .. '}')
 end
 if reopens then
   position = retry_task(t)
 elseif changes_status and status == 'in_progress' then
   begin(t, caller, caller == '' and UNOWNED_LEASE_MS or '')
   store_task(t)
-  position = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  position = emit('task.claimed', 't-' .. t.n, '{' .. task_fields(t) .. '}')
 elseif changes_status then
   withdraw(t, instance)
   local outcome = ',"fenced":' .. tostring(epoch ~= '')
@@ -124,11 +124,11 @@ elseif changes_status then
     finish(t, status, 'result', '')
     after_completion(t)
     outcome = outcome .. ',"result":null,"resultGiven":false'
-    position = emit('task.completed', 't-' .. t.n, '{' .. task_members(t) .. outcome .. '}')
+    position = emit('task.completed', 't-' .. t.n, '{' .. task_fields(t) .. outcome .. '}')
   else
     finish(t, status, 'error', '"failed"')
     outcome = outcome .. ',"error":"failed"'
-    position = emit('task.failed', 't-' .. t.n, '{' .. task_members(t) .. outcome .. '}')
+    position = emit('task.failed', 't-' .. t.n, '{' .. task_fields(t) .. outcome .. '}')
   end
 end
 return {position or last_position(), t.n, unpack(stored(n))}

@@ -12,6 +12,6 @@ for _, n in ipairs(redis.call('ZRANGE', k_placed, 0, TASKS_MAX - 1)) do
   local last_holder = t.owner
   withdraw(t, '')
   emit('task.released', 't-' .. n,
-    '{' .. task_members(t) .. ',"from":"' .. last_holder .. '","reason":"scheduler switched"}')
+    '{' .. task_fields(t) .. ',"from":"' .. last_holder .. '","reason":"scheduler switched"}')
 end
 return redis.call('ZCARD', k_placed)

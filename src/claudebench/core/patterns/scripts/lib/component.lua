@@ -1,13 +1,13 @@
--- component: the desired state of a component, its members, and the steps of a switchover.
+-- component: the desired state of a component, its participants, and the steps of a switchover.
 -- uses  clock refuse term
--- KEYS  component members statuses
+-- KEYS  component participants statuses
 
--- The desired state of a component (strategy, epoch and phase of a switchover) and its members.
+-- The desired state of a component (strategy, epoch and phase of a switchover) and its participants.
 -- Needs the arguments `component` and `default`. Defines read_desired() -> desired state, desired_fields(desired) ->
--- list, expire_members() and live_members() -> processes with a valid membership. If the clock was set back,
--- memberships are shortened.
-local MEMBERS_MAX = 1000
-local MEMBER_MAX_MS = 60000 -- the longest membership lease
+-- list, expire_participants() and live_participants() -> processes with a valid lease. If the clock was set back,
+-- leases are shortened.
+local PARTICIPANTS_MAX = 1000
+local PARTICIPANT_MAX_MS = 60000 -- the longest lease
 local function read_desired()
   local stored = redis.call('HMGET', k_component(component), 'strategy', 'epoch', 'phase', 'target', 'former', 'reason',
     'sinceMs')
@@ -22,27 +22,27 @@ local function desired_fields(desired)
     desired.since_ms}
 end
 
-local function expire_members()
-  for _, process in ipairs(redis.call('ZRANGEBYSCORE', k_members(component), '-inf', now_ms)) do
+local function expire_participants()
+  for _, process in ipairs(redis.call('ZRANGEBYSCORE', k_participants(component), '-inf', now_ms)) do
     redis.call('HDEL', k_statuses(component), process)
-    redis.call('ZREM', k_members(component), process)
+    redis.call('ZREM', k_participants(component), process)
   end
-  local longest_ms = now_ms + MEMBER_MAX_MS
-  for _, process in ipairs(redis.call('ZRANGEBYSCORE', k_members(component), '(' .. longest_ms, '+inf')) do
-    redis.call('ZADD', k_members(component), longest_ms, process)
+  local longest_ms = now_ms + PARTICIPANT_MAX_MS
+  for _, process in ipairs(redis.call('ZRANGEBYSCORE', k_participants(component), '(' .. longest_ms, '+inf')) do
+    redis.call('ZADD', k_participants(component), longest_ms, process)
   end
 end
 
-local function live_members()
-  return redis.call('ZRANGEBYSCORE', k_members(component), '(' .. now_ms, '+inf', 'LIMIT', 0, MEMBERS_MAX)
+local function live_participants()
+  return redis.call('ZRANGEBYSCORE', k_participants(component), '(' .. now_ms, '+inf', 'LIMIT', 0, PARTICIPANTS_MAX)
 end
 
 -- The steps of a switchover. Only the current coordinator can take them, each one once.
 -- Needs the arguments `owner`, `term` and `epoch`. Defines
 -- not_at(desired, phase) -> error or nil, which checks the lease of the coordinator, the phase and the epoch;
--- not_all(desired, state) -> error or nil, which checks that every live member has reported this state in this epoch;
+-- not_all(desired, state) -> error or nil, which checks that every live participant has this state in this epoch;
 -- enter_phase(desired, increment) -> payload of the event, which saves `desired` with its epoch increased. It removes
--- members whose lease has expired, so that they cannot return if the clock is set back.
+-- participants whose lease has expired, so that they cannot return if the clock is set back.
 local function not_at(desired, phase)
   local leads, refusal = holds_term('switch:' .. component, owner, term)
   if not leads then return refusal end
@@ -53,16 +53,16 @@ local function not_at(desired, phase)
 end
 
 local function not_all(desired, state)
-  for _, process in ipairs(live_members()) do
+  for _, process in ipairs(live_participants()) do
     local status = redis.call('HGET', k_statuses(component), process) or ''
     if string.match(status, '^%d+ %a+') ~= desired.epoch .. ' ' .. state then
-      return refuse(CONFLICT, 'a member is not ' .. state .. ' yet', 'reason', 'members', 'process', process)
+      return refuse(CONFLICT, 'a participant is not ' .. state .. ' yet', 'reason', 'participants', 'process', process)
     end
   end
 end
 
 local function enter_phase(desired, increment)
-  expire_members()
+  expire_participants()
   desired.epoch = desired.epoch + increment
   local payload = cjson.encode({component = component, from = desired.former, to = desired.target,
     epoch = desired.epoch, reason = desired.reason ~= '' and desired.reason or nil})

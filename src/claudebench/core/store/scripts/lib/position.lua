@@ -9,16 +9,16 @@ local function is_before(a, b)
   return tonumber(a_n) < tonumber(b_n)
 end
 
--- Finds the start of a page in an index, by the score and member of the last entry before it.
--- Returns the ascending rank of the first entry at or after (score, member), by a binary search
--- in O(log n); with `after`, of the first one strictly after it. Entries with the same score are sorted by member.
-local function find_rank(index, score, member, after)
+-- Finds the start of a page in an index, by the score and element of the last entry before it.
+-- Returns the ascending rank of the first entry at or after (score, element), by a binary search
+-- in O(log n); with `after`, of the first one strictly after it. Entries with the same score are sorted by element.
+local function find_rank(index, score, element, after)
   local low = redis.call('ZCOUNT', index, '-inf', '(' .. score)
   local high = low + redis.call('ZCOUNT', index, score, score)
   while low < high do
     local middle = math.floor((low + high) / 2)
     local candidate = redis.call('ZRANGE', index, middle, middle)[1]
-    if candidate < member or (after and candidate == member) then low = middle + 1 else high = middle end
+    if candidate < element or (after and candidate == element) then low = middle + 1 else high = middle end
   end
   return low
 end

@@ -72,7 +72,7 @@ elseif accept == '1' then
   local result = cjson.encode({summary = question.text, acceptedBy = by})
   finish(t, 'completed', 'result', result)
   delete_pull_if_empty(t)
-  local payload = '{' .. task_members(t) .. ',"fenced":' .. tostring(epoch ~= '') .. ',"result":' .. result .. '}'
+  local payload = '{' .. task_fields(t) .. ',"fenced":' .. tostring(epoch ~= '') .. ',"result":' .. result .. '}'
   return {emit('task.completed', 't-' .. t.n, payload), t.n, unpack(stored(n))}
 end
 drop_question(t)
@@ -80,4 +80,4 @@ t.ready_ms = now_ms
 t.deny = {}
 add_ready(t)
 store_task(t)
-return {emit('task.answered', 't-' .. t.n, '{' .. task_members(t) .. '}'), t.n, unpack(stored(n))}
+return {emit('task.answered', 't-' .. t.n, '{' .. task_fields(t) .. '}'), t.n, unpack(stored(n))}

@@ -22,7 +22,7 @@ local function reply_to_review(t, c, p)
     local result = '{"summary":' .. text .. '}'
     finish(t, 'completed', 'result', result)
     local outcome = ',"fenced":' .. tostring(epoch ~= '') .. ',"result":' .. result
-    emit('task.completed', 't-' .. t.n, '{' .. task_members(t) .. outcome .. '}')
+    emit('task.completed', 't-' .. t.n, '{' .. task_fields(t) .. outcome .. '}')
   end
   return emit_pull_request(p, 'replied')
 end
@@ -50,5 +50,5 @@ free_task(t)
 redis.call('HSET', k_task(n), 'result', question)
 redis.call('ZADD', k_asking, t.n, t.n)
 add_comment(n, by, text, true)
-return {emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}'), t.n,
+return {emit('task.asked', 't-' .. t.n, '{' .. task_fields(t) .. ',"result":' .. question .. '}'), t.n,
   unpack(stored(n))}

@@ -16,7 +16,7 @@ local function ask_for_approval(t)
   t.options.needs_approval = true
   store_task(t, 'result', question)
   redis.call('ZADD', k_asking, t.n, t.n)
-  emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}')
+  emit('task.asked', 't-' .. t.n, '{' .. task_fields(t) .. ',"result":' .. question .. '}')
 end
 
 -- Creates the task, and returns the issue's record, or nil and an error.

@@ -18,6 +18,6 @@ resume_asking_task(t)
 if is_ready(t) then
   begin(t, actor, '')
   store_task(t)
-  emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  emit('task.claimed', 't-' .. t.n, '{' .. task_fields(t) .. '}')
 end
 return {last_position(), t.n, unpack(stored(n))}

@@ -11,7 +11,7 @@ local function assign_todo_task(t, i)
   own_task(t, i)
   redis.call('ZREM', k_held(i), t.n)
   store_task(t, 'plan', i, 'worker', i, 'since', string.format('%d', t.created_ms))
-  emit('task.assigned', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  emit('task.assigned', 't-' .. t.n, '{' .. task_fields(t) .. '}')
 end
 
 -- Gives a task of instance i the status of its todo. A task that has failed or was cancelled stays so.
@@ -27,12 +27,12 @@ local function set_todo_status(t, i, status)
   if status == 'in_progress' then
     begin(t, i, '')
     store_task(t)
-    emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
+    emit('task.claimed', 't-' .. t.n, '{' .. task_fields(t) .. '}')
   elseif status == 'completed' then
     local result = '{"summary":"The agent marked its todo as completed."}'
     finish(t, 'completed', 'result', result)
     after_completion(t)
-    emit('task.completed', 't-' .. t.n, '{' .. task_members(t) .. ',"fenced":true,"result":' .. result .. '}')
+    emit('task.completed', 't-' .. t.n, '{' .. task_fields(t) .. ',"fenced":true,"result":' .. result .. '}')
   end
 end
 

@@ -41,7 +41,7 @@ end
 -- connected, also through others, are on one side. A side is cut off if somebody on it does not reach somebody on
 -- another side.
 -- Returns the sides that are cut off, as {{observer, ...}, ...}. The algorithm is union-find: `parent` links the
--- members of a side into a tree, whose root identifies the side.
+-- nodes of a side into a tree, whose root identifies the side.
 local function find_sides()
   if redis.call('EXISTS', k_lost) == 0 then return {} end
   local observers, views = load_reports()

@@ -113,14 +113,14 @@ local function accept_text(issue, text, by)
   store_task(t, 'text', cjson.encode(text.title), 'description', cjson.encode(text.description))
   local patch = cjson.encode({text = text.title, description = text.description})
   local update = '"changed":["text","description"],"patch":' .. patch
-  emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. update .. '}')
+  emit('task.updated', 't-' .. t.n, '{' .. task_fields(t) .. ',' .. update .. '}')
   set_issue_dependencies(t, issue, dependency_tasks(issue.repository, text))
   if was_placeholder and t.options.is_asking then
     drop_question(t)
     t.ready_ms = now_ms
     add_ready(t)
     store_task(t)
-    emit('task.answered', 't-' .. t.n, '{' .. task_members(t) .. '}')
+    emit('task.answered', 't-' .. t.n, '{' .. task_fields(t) .. '}')
   elseif t.status == 'in_progress' or (t.options.split_epoch and not finished(t)) then
     instruct_with_parts(issue, by, text.edit_notice) -- a running agent has the old text in its prompt
   end

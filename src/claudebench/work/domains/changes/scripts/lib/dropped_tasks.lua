@@ -20,7 +20,7 @@ local function cancel_task(t, reason)
   if finished(t) then reopen(t) end -- in a task's history, one end never follows another
   send_message(reader_of(t), '', nil, '"Your task t-' .. t.n .. ' was cancelled. Stop working on it."')
   finish(t, 'cancelled', 'error', reason)
-  emit('task.cancelled', 't-' .. t.n, '{' .. task_members(t) .. ',"error":' .. reason .. '}')
+  emit('task.cancelled', 't-' .. t.n, '{' .. task_fields(t) .. ',"error":' .. reason .. '}')
 end
 
 local function drop_task(t)

@@ -75,7 +75,7 @@ local function complete_merged_task(t, p)
   if t.options.split_epoch and t.waiting > 0 then return store_options(t) end
   local result = cjson.encode({summary = 'Merged in ' .. p.url})
   finish(t, 'completed', 'result', result)
-  emit('task.completed', 't-' .. t.n, '{' .. task_members(t) .. ',"fenced":false,"result":' .. result .. '}')
+  emit('task.completed', 't-' .. t.n, '{' .. task_fields(t) .. ',"fenced":false,"result":' .. result .. '}')
 end
 
 local function record_merged_revision(c, revision, merged_into)
