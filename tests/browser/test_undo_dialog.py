@@ -1,4 +1,4 @@
-"""Undo in a browser: a loss appears by itself, and a preview comes before each change."""
+"""Undo in a browser: a loss appears by itself, and a plan comes before each change."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def check_unsure_files(page: Page, ada: Developer) -> None:
 
 
 async def test_a_person_takes_back_a_call_and_a_task(browser: Browser, tmp_path: Path) -> None:
-    """Losses and calls appear without a reload. An undo changes only what its preview has shown."""
+    """Losses and calls appear without a reload. An undo changes only what its plan has shown."""
     shop = create_shop(tmp_path / "shop")
     write_files(shop, {"node_modules/a.js": "a\n", "shop.db": "\0"})
     async with AsyncExitStack() as closing:

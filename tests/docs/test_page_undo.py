@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/undo.md").read_text(encoding="utf-8")
 COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
-TABLE, PREVIEW, *_ = re.findall(r"```text\n(.*?)```", PAGE, re.DOTALL)
+TABLE, PLAN, *_ = re.findall(r"```text\n(.*?)```", PAGE, re.DOTALL)
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ async def server(tmp_path: Path) -> AsyncIterator[Server]:
 
 
 async def test_the_commands_of_the_page_work(server: Server, tmp_path: Path) -> None:
-    """After the accident of the page, each command succeeds, and the list and the preview are as shown."""
+    """After the accident of the page, each command succeeds, and the list and the plan are as shown."""
     shop = create_repository(tmp_path / "shop")
     write_files(shop, {"src/app.py": LINES, "src/auth.py": LINES})
     git(shop, "add", ".")
@@ -56,12 +56,12 @@ async def test_the_commands_of_the_page_work(server: Server, tmp_path: Path) -> 
 
     results = [await run_command(shop, *shlex.split(line)[1:], CLAUDEBENCH_URL=server.url) for line in COMMANDS]
 
-    listed, previewed = results[:2]
+    listed, planned = results[:2]
     assert [each.code for each in results] == [0] * len(COMMANDS)
     cells = [cell for line in TABLE.splitlines() for cell in re.split(" {2,}", line)]
     assert [cell for cell in cells if cell not in listed.out and not re.match(r"\d min|sed", cell)] == []
-    assert (previewed.out + previewed.err).startswith(PREVIEW.partition("Change 20 files?")[0])
-    assert "20 files" in previewed.err
+    assert (planned.out + planned.err).startswith(PLAN.partition("Change 20 files?")[0])
+    assert "20 files" in planned.err
     assert (shop / "docs/17.md").exists()
 
 

@@ -79,7 +79,7 @@ def run_seeds(
 
 @pytest.mark.usefixtures("_watching")
 def test_random_undos_lose_nothing(tmp_path: Path) -> None:
-    """The changes of others stay, the preview is what happens, and the undo of an undo gives the former tree."""
+    """The changes of others stay, the plan is what happens, and the undo of an undo gives the former tree."""
     assert run_seeds(tmp_path, range(4)).keys() >= CHECKED
 
 
@@ -128,7 +128,7 @@ def test_the_model_finds_a_planted_fault(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 def test_random_undos_keep_what_git_brought(tmp_path: Path) -> None:
-    """With pulls, rebases, switches and a background writer, only the agent's lines go, or the preview warns."""
+    """With pulls, rebases, switches and a background writer, only the agent's lines go, or the plan warns."""
     # The last two seeds have found bugs: a stash on another branch, and a background write during a rebase.
     assert run_seeds(tmp_path, (0, 1, 13, 238), BusyRepository).keys() >= GIT_CHECKED
 

@@ -213,7 +213,7 @@ class BusyRepository:
         self.seen["lines of others kept"] += sum(self.added_by.get(line, agent) != agent for line in after)
 
     def check_own_work_goes(self, agent: str, plan: UndoPlan, before: set[str], after: set[str]) -> None:
-        """Each change of the agent is reverted, unless the preview has a warning for its file."""
+        """Each change of the agent is reverted, unless the plan has a warning for its file."""
         added = {line for line in after if self.added_by.get(line) == agent}
         deleted = {line for line, author in self.deleted_by.items() if author == agent and line not in after}
         warned = {step.path for step in plan.steps if step.action in ("skip", "unsure")}

@@ -105,7 +105,7 @@ def count_tokens(tree: Tree) -> Counter[str]:
 
 
 class SharedCheckout:
-    """One run. `seen` counts the actions of previews and the checks, to show that they were not idle."""
+    """One run. `seen` counts the actions of plans and the checks, to show that they were not idle."""
 
     def __init__(self, folder: Path, seed: int) -> None:
         self.random = Random(seed)
@@ -118,7 +118,7 @@ class SharedCheckout:
         self.changes: list[ModelChange] = []
         self.calls: list[ModelCall] = []  # that have begun
         self.open: list[ModelCall] = []  # from the request to begin until the reply to the end
-        self.paused, self.version = "", 0  # the agent that is being undone; grows with all that can change a preview
+        self.paused, self.version = "", 0  # the agent that is being undone; grows with all that can change a plan
         self.log: list[str] = []
         self.seen: Counter[str] = Counter()
         self.doubled: set[str] = set()
@@ -180,7 +180,7 @@ class SharedCheckout:
             self.log.append(f"{agent} ends {call.id} {call.task}")
 
     def end(self, agent: str) -> Generator[None, None, EndedCall | None]:
-        """End a call. Any step can change a preview, because the call's changes are confirmed before the reply."""
+        """End a call. Any step can change a plan, because the call's changes are confirmed before the reply."""
         request = self.requests.end(agent)
         while True:
             self.version += 1
@@ -213,18 +213,18 @@ class SharedCheckout:
                         self.seen["undone undos"] += 1
 
     def undo(self, target: str) -> Generator[None, None, tuple[str, Tree] | None]:
-        """Preview an undo, carry it out and check it. Return its id and the tree before it."""
+        """Plan an undo, carry it out and check it. Return its id and the tree before it."""
         selection = UndoSelection("w", target)
         version = self.version
         self.paused = target
         try:
-            preview = yield from self.requests.undo(selection)
+            plan = yield from self.requests.undo(selection)
             calls = [each for each in self.calls if target in (each.id, each.agent, each.task)]
-            done = yield from self.requests.undo(selection, preview.fingerprint)
+            done = yield from self.requests.undo(selection, plan.fingerprint)
         except NotFound:
             return None
         except Conflict:
-            assert self.version != version, "only a change makes a preview stale"
+            assert self.version != version, "only a change makes a plan stale"
             return None
         finally:
             self.paused = ""
@@ -236,7 +236,7 @@ class SharedCheckout:
         self.check_nothing_is_lost(calls, before, after)
         self.check_steps(done, before, after)
         if self.version == version:
-            assert done.steps == preview.steps, f"the preview is what happens: {preview.steps}"
+            assert done.steps == plan.steps, f"the plan is what happens: {plan.steps}"
         # Only its end confirms the work of a call. A call that was undone with others is not undone again, even if
         # their changes of a path cancelled out, so that the first undo left that path alone.
         if self.version == version and not set(calls) & {*self.open, *self.undone}:

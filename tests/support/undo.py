@@ -91,9 +91,9 @@ def read_tree(root: Path) -> dict[str, tuple[str, str]]:
 
 
 async def undo(operator: RawClient, target: str, *only: str) -> Any:
-    """Preview an undo, carry it out, and return its reply."""
-    preview = await operator.call("undo.preview", target=target, only=list(only))
-    return await operator.call("undo.apply", target=target, only=list(only), fingerprint=preview["fingerprint"])
+    """Plan an undo, carry it out, and return its reply."""
+    plan = await operator.call("undo.plan", target=target, only=list(only))
+    return await operator.call("undo.apply", target=target, only=list(only), fingerprint=plan["fingerprint"])
 
 
 async def list_calls(operator: RawClient, **params: Any) -> Any:
@@ -117,5 +117,5 @@ async def wait_for_gaps(client: RawClient, *beginnings: str) -> None:
 
 
 def describe_steps(plan: Any) -> dict[str, str]:
-    """Return the action for each path of a preview."""
+    """Return the action for each path of a plan."""
     return {step["path"]: step["action"] for step in plan["steps"]}

@@ -66,15 +66,15 @@ class LocalSnapshots:
         yield
         self.run(self.requests.end(agent))
 
-    def preview(self, target: str, *only: str) -> UndoPlan:
+    def plan(self, target: str, *only: str) -> UndoPlan:
         """Return the steps of an undo."""
         return self.run(self.requests.undo(UndoSelection("w", target, only)))
 
     def undo(self, target: str, *only: str) -> UndoPlan:
-        """Carry out an undo, which must do what its preview shows."""
-        preview = self.preview(target, *only)
-        done = self.run(self.requests.undo(UndoSelection("w", target, only), preview.fingerprint))
-        assert done.steps == preview.steps
+        """Carry out an undo, which must do what its plan shows."""
+        plan = self.plan(target, *only)
+        done = self.run(self.requests.undo(UndoSelection("w", target, only), plan.fingerprint))
+        assert done.steps == plan.steps
         return done
 
     def close(self) -> None:

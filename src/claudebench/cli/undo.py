@@ -54,29 +54,29 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
         return 0
     calls = _find_calls(client, target)
     paths = _to_snapshot_paths(only, calls)
-    reply = client.fetch(lambda server: server.undo.preview(target, only=paths, timeout_s=REPLY_WITHIN_S))
-    preview = reply.result
+    reply = client.fetch(lambda server: server.undo.plan(target, only=paths, timeout_s=REPLY_WITHIN_S))
+    plan = reply.result
     if not json:
-        _print_preview(preview, target)
+        _print_plan(plan, target)
 
     is_confirmed = yes
     with_unsure = False
     if not yes and not json:
         # Plan before asking, so that the answer covers no file that changes while the question is open.
-        complete = None if only else _preview_with_unsure(client, target, preview)
-        is_confirmed = not preview.files or _confirm(preview.files)
-        if complete and is_confirmed and _confirm_unsure(preview):
-            preview = complete
+        complete = None if only else _plan_with_unsure(client, target, plan)
+        is_confirmed = not plan.files or _confirm(plan.files)
+        if complete and is_confirmed and _confirm_unsure(plan):
+            plan = complete
             with_unsure = True
-    if preview.files and is_confirmed:
+    if plan.files and is_confirmed:
         reply = client.fetch(
             lambda server: server.undo.apply(
-                preview.fingerprint, target, only=paths, with_unsure=with_unsure, timeout_s=REPLY_WITHIN_S
+                plan.fingerprint, target, only=paths, with_unsure=with_unsure, timeout_s=REPLY_WITHIN_S
             )
         )
 
     result = reply.result
-    failed_steps = _find_failures(preview, result)
+    failed_steps = _find_failures(plan, result)
     if json:
         output.print_json(reply.json)
     elif result.undo_id:
@@ -246,7 +246,7 @@ def _resolve(path: Path) -> Path:
     return normalised.parent.resolve() / normalised.name
 
 
-def _print_preview(plan: UndoPlan, target: str) -> None:
+def _print_plan(plan: UndoPlan, target: str) -> None:
     """Print what an undo would do, and how to inspect a skipped file."""
     working_dir = _resolve(Path())
     checkout = Path(plan.checkout)
@@ -267,11 +267,11 @@ def _print_preview(plan: UndoPlan, target: str) -> None:
         output.print_text("Nothing can be undone." if plan.steps else "Nothing is left to undo.")
 
 
-def _find_failures(preview: UndoPlan, result: UndoPlan) -> list[UndoStep]:
-    """Return the writes that have failed. The server reports each as a `skip` that was not in the preview."""
-    if all(step in result.steps for step in preview.steps if step.action in WRITING_ACTIONS):
+def _find_failures(plan: UndoPlan, result: UndoPlan) -> list[UndoStep]:
+    """Return the writes that have failed. The server reports each as a `skip` that was not in the plan."""
+    if all(step in result.steps for step in plan.steps if step.action in WRITING_ACTIONS):
         return []  # the other rows can change at any moment, as when a running program opens its database
-    return [step for step in result.steps if step.action == "skip" and step not in preview.steps]
+    return [step for step in result.steps if step.action == "skip" and step not in plan.steps]
 
 
 def _print_result(undo_id: str, failed_steps: list[UndoStep], calls: list[SavedCall]) -> None:
@@ -299,17 +299,17 @@ def _print_steps(steps: list[UndoStep]) -> None:
         output.print_text(format_cell(line.rstrip()))
 
 
-def _preview_with_unsure(client: TerminalClient, target: str, preview: UndoPlan) -> UndoPlan | None:
+def _plan_with_unsure(client: TerminalClient, target: str, plan: UndoPlan) -> UndoPlan | None:
     """Return the plan that also reverts the unsure changes. Return None if it adds nothing or nobody can be asked."""
-    if not sys.stdin.isatty() or all(step.action != "unsure" for step in preview.steps):
+    if not sys.stdin.isatty() or all(step.action != "unsure" for step in plan.steps):
         return None
-    complete = client.undo.preview(target, with_unsure=True, timeout_s=REPLY_WITHIN_S)
-    return complete if complete.fingerprint != preview.fingerprint else None
+    complete = client.undo.plan(target, with_unsure=True, timeout_s=REPLY_WITHIN_S)
+    return complete if complete.fingerprint != plan.fingerprint else None
 
 
-def _confirm_unsure(preview: UndoPlan) -> bool:
-    files = sum(max(step.files, 1) for step in preview.steps if step.action == "unsure")
-    verb = "Also revert" if preview.files else "Revert"
+def _confirm_unsure(plan: UndoPlan) -> bool:
+    files = sum(max(step.files, 1) for step in plan.steps if step.action == "unsure")
+    verb = "Also revert" if plan.files else "Revert"
     return click.confirm(f"{verb} {count_noun(files, 'unsure file')}?", err=True)
 
 
@@ -317,5 +317,5 @@ def _confirm(files: int) -> bool:
     """Prompt the user to confirm the undo. Without a terminal, print a hint and return False."""
     if sys.stdin.isatty():
         return click.confirm(f"Change {count_noun(files, 'file')}?", err=True)
-    output.print_note(f"This is only a preview. To change {count_noun(files, 'file')}, add --yes.")
+    output.print_note(f"This is a dry run. To change {count_noun(files, 'file')}, add --yes.")
     return False

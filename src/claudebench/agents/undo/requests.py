@@ -357,11 +357,11 @@ class UndoRequests:
         return bool(self._journal.read_value(query, call.id, call.checkout))
 
     def undo(self, selection: model.UndoSelection, fingerprint: str = "") -> Generator[None, None, model.UndoPlan]:
-        """Plan an undo. Without `fingerprint`, this is a preview. With the preview's fingerprint, apply the plan.
+        """Plan an undo. Without `fingerprint`, this is a dry run. With the plan's fingerprint, apply it.
 
         Raises:
             NotFound: the target has no saved changes, or none to a path in `selection.only`.
-            Conflict: the checkout is gone, or the plan has changed since the preview.
+            Conflict: the checkout is gone, or the plan has changed since the dry run.
         """
         scope = yield from self._select_and_scan(selection)
         yield from self._journal.contents.copier.copy_for_undo(scope.calls)
@@ -382,7 +382,7 @@ class UndoRequests:
         steps = planner.plan()
         current_fingerprint = restore.fingerprint(steps)
         if fingerprint and fingerprint != current_fingerprint:
-            raise Conflict("the files have changed since the preview, so nothing was undone; repeat the command")
+            raise Conflict("the files have changed since the dry run, so nothing was undone; repeat the command")
         undo_id = ""
         if fingerprint and any(step.writes for step in steps):
             summary = f"{model.UNDO_MARK}{selection.target}"

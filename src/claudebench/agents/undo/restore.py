@@ -34,7 +34,7 @@ ACTIONS_BY_URGENCY = ("lost", "skip", "unsure", "merge", "history", "restore", "
 
 
 def fingerprint(steps: list[FileStep]) -> str:
-    """Return a hash of a plan's writes, which shows whether the plan has changed since its preview."""
+    """Return a hash of a plan's writes, which shows whether the plan has changed since the dry run."""
     writes = sorted((step.path, *step.current, *step.target) for step in steps if step.writes)
     return hashlib.sha256(repr(writes).encode()).hexdigest()[:16]
 

@@ -53,7 +53,7 @@ async def test_an_accident_is_undone(ada: Developer, operator: RawClient, shop: 
 
     assert (call["instanceId"], call["summary"], call["notSaved"]) == (ada.name, command, "")
     assert (read_tree(shop), read_history(shop)) == before
-    assert (await operator.call("undo.preview", target=call["id"]))["steps"] == []
+    assert (await operator.call("undo.plan", target=call["id"]))["steps"] == []
 
 
 @pytest.mark.parametrize("vendor", VENDORS)
@@ -85,7 +85,7 @@ async def test_later_changes_of_others_stay(ada: Developer, agents: RawClient, o
     await list_calls(operator)
     await run_shell(shop, "sed -i s/^ada/mine/ src/app.py")
 
-    leased = await operator.call("undo.preview", target=ada.name)
+    leased = await operator.call("undo.plan", target=ada.name)
     await bob.stop()
     plan = await undo(operator, ada.name)
 
@@ -100,14 +100,14 @@ async def test_later_changes_of_others_stay(ada: Developer, agents: RawClient, o
     assert all("The user has undone" in text for text in (await ada.end_call(), await bob.end_call()))
 
 
-async def test_only_what_was_previewed_is_done(ada: Developer, operator: RawClient, shop: Path) -> None:
-    """If a file changes between the preview and the undo, nothing is undone."""
+async def test_only_what_was_planned_is_done(ada: Developer, operator: RawClient, shop: Path) -> None:
+    """If a file changes between the plan and the undo, nothing is undone."""
     await ada.execute("sed -i 2d src/app.py && rm .env")
-    preview = await operator.call("undo.preview", target=ada.name)
+    plan = await operator.call("undo.plan", target=ada.name)
     write_files(shop, {"src/app.py": (shop / "src/app.py").read_text() + "mine\n"})
 
-    with pytest.raises(ClaudeBenchError, match="changed since the preview"):
-        await operator.call("undo.apply", target=ada.name, fingerprint=preview["fingerprint"])
+    with pytest.raises(ClaudeBenchError, match="changed since the dry run"):
+        await operator.call("undo.apply", target=ada.name, fingerprint=plan["fingerprint"])
     assert not (shop / ".env").exists()
 
 
@@ -212,7 +212,7 @@ async def test_no_program_of_the_repository_runs(ada: Developer, operator: RawCl
 async def test_an_agent_cannot_read_or_undo(ada: Developer, agents: RawClient) -> None:
     """The commands need the operator token."""
     await ada.execute("rm .env")
-    for command in ("undo.diff", "undo.preview"):
+    for command in ("undo.diff", "undo.plan"):
         with pytest.raises(ClaudeBenchError, match="operator token"):
             await agents.call(command, target=ada.name)
 
@@ -248,7 +248,7 @@ async def test_a_deleted_file_returns_to_its_holder(
 
 
 async def test_a_forgotten_path_is_reported_until_saved_again(ada: Developer, operator: RawClient, shop: Path) -> None:
-    """The preview names a call whose files were not saved."""
+    """The plan names a call whose files were not saved."""
     await operator.call("undo.forget", path=str(shop / "src"))
     await ada.execute("sed -i 1d src/auth.py")
     (unsaved,) = await list_calls(operator)

@@ -92,7 +92,7 @@ def test_a_near_miss_is_no_evidence(snapshots: LocalSnapshots, shop: Path, comma
     with snapshots.calling(shop, command=command):
         run(shop, f"sleep 0.02; echo mine >> {name}; git add .")  # file times lag behind the clock by one tick
 
-    assert [(step.action, step.path) for step in snapshots.preview("ada").steps] == [("unsure", name)]
+    assert [(step.action, step.path) for step in snapshots.plan("ada").steps] == [("unsure", name)]
 
 
 @pytest.mark.parametrize("command", ["pytest -k format", "git commit -m 'fix: typo'", "node tests/prefix"])
@@ -101,7 +101,7 @@ def test_a_word_alone_makes_no_formatter(snapshots: LocalSnapshots, shop: Path, 
     with snapshots.calling(shop, command=f"{command}; make"):
         run(shop, "sed -i 3d src/auth.py")
 
-    assert [(step.action, step.path) for step in snapshots.preview("ada").steps] == [("unsure", "src/auth.py")]
+    assert [(step.action, step.path) for step in snapshots.plan("ada").steps] == [("unsure", "src/auth.py")]
 
 
 def test_reformatting_belongs_to_the_edit(snapshots: LocalSnapshots, shop: Path) -> None:
@@ -140,17 +140,17 @@ def test_formatting_by_another_agent_is_no_obstacle(snapshots: LocalSnapshots, s
         "shortened": "skip",
     }
     assert plan.agents == ["ada", "bob"]
-    assert {step.path for step in snapshots.preview("bob").steps} == {"edited", "shortened"}
+    assert {step.path for step in snapshots.plan("bob").steps} == {"edited", "shortened"}
 
 
 def test_a_save_is_not_blamed_on_a_bystander(snapshots: LocalSnapshots, shop: Path) -> None:
-    """The preview does not state that an agent made a later change if its command merely ran at the time."""
+    """The plan does not state that an agent made a later change if its command merely ran at the time."""
     with snapshots.calling(shop, command="echo a > run.sh"):
         run(shop, "echo a > run.sh")
     with snapshots.calling(shop, "bob", "make"):
         run(shop, "echo mine > run.sh")
 
-    assert [step.detail for step in snapshots.preview("ada").steps] == ["you or bob changed the same lines"]
+    assert [step.detail for step in snapshots.plan("ada").steps] == ["you or bob changed the same lines"]
 
 
 def test_an_undone_undo_keeps_the_author(snapshots: LocalSnapshots, shop: Path) -> None:
@@ -160,7 +160,7 @@ def test_an_undone_undo_keeps_the_author(snapshots: LocalSnapshots, shop: Path) 
             run(shop, f"echo {agent} > run.sh")
     snapshots.undo(snapshots.undo("bob").undo_id)
 
-    assert [step.detail for step in snapshots.preview("ada").steps] == ["bob changed the same lines"]
+    assert [step.detail for step in snapshots.plan("ada").steps] == ["bob changed the same lines"]
 
 
 def test_work_left_on_a_branch_blames_nobody(snapshots: LocalSnapshots, shop: Path) -> None:
@@ -170,7 +170,7 @@ def test_work_left_on_a_branch_blames_nobody(snapshots: LocalSnapshots, shop: Pa
         with snapshots.calling(shop, command=command):
             run(shop, command)
 
-    (step,) = [step for step in snapshots.preview("ada").steps if step.path == "new.py"]
+    (step,) = [step for step in snapshots.plan("ada").steps if step.path == "new.py"]
 
     assert "another branch" in step.detail
 

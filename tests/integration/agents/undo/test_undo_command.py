@@ -40,7 +40,7 @@ def undo(shared: Server, tmp_path: Path) -> Undo:
 
 
 async def test_nothing_changes_without_yes(ada: Developer, shop: Path, undo: Undo) -> None:
-    """Without a terminal the command only previews, and names from an agent cannot control a terminal."""
+    """Without a terminal the command is a dry run, and names from an agent cannot control a terminal."""
     empty = await undo(shop)
     await ada.execute("rm -r docs; touch \"$(printf 'a\\033[2J\\nb')\"")
     after = read_tree(shop)
@@ -49,7 +49,7 @@ async def test_nothing_changes_without_yes(ada: Developer, shop: Path, undo: Und
 
     assert (empty.out, empty.err.partition(";")[0]) == ("", "there is nothing to undo in this repository")
     assert results[0].out == "restore  docs/ (3 files)\nremove   a\\x1b[2J\\nb\n"
-    assert results[0].err == "This is only a preview. To change 4 files, add --yes.\n"
+    assert results[0].err == "This is a dry run. To change 4 files, add --yes.\n"
     assert json.loads(results[1].out)["undoId"] == ""
     assert "\t3 files deleted, 1 created\trm -r docs" in results[3].out
     assert not any("\x1b" in each.out for each in results)
@@ -129,7 +129,7 @@ async def test_a_task_is_found_from_outside(ada: Developer, operator: RawClient,
 
 
 async def test_a_busy_file_is_no_failure(ada: Developer, shared: Server, shop: Path) -> None:
-    """The undo is complete although a program opens a kept file between the preview and the answer."""
+    """The undo is complete although a program opens a kept file between the plan and the answer."""
     async with ada.calling("Bash", {"command": "touch new.py; pytest"}):
         write_files(shop, {"new.py": "", "server.log": "GET /\n"})
     command = (sys.executable, "-m", "claudebench", "undo", ada.name)

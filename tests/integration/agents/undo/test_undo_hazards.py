@@ -81,7 +81,7 @@ def test_one_undo_brings_everything_back(accident: tuple[str, list[str], str]) -
         snapshots.undo("ada")
 
         assert (read_tree(shop), run(shop, check)) == before
-        assert snapshots.preview("ada").steps == []
+        assert snapshots.plan("ada").steps == []
 
 
 @pytest.mark.parametrize(
@@ -162,14 +162,14 @@ def test_nothing_is_written_through_a_link(snapshots: LocalSnapshots, shop: Path
 
 
 def test_only_selects_nothing_but_the_calls(snapshots: LocalSnapshots, shop: Path) -> None:
-    """A path with `..` is a filter like any other, and the preview still names a doubt that it overrides."""
+    """A path with `..` is a filter like any other, and the plan still names a doubt that it overrides."""
     with snapshots.calling(shop, "bob"):
         call(snapshots, shop, "rm .env run.sh docs/a.md")
 
     with pytest.raises(NotFound):
-        snapshots.preview("ada", "../other")
-    assert describe(snapshots.preview("ada", "docs/../.env")) == {".env": "restore"}
-    (detail,) = {step.detail for step in snapshots.preview("ada", "..").steps}
+        snapshots.plan("ada", "../other")
+    assert describe(snapshots.plan("ada", "docs/../.env")) == {".env": "restore"}
+    (detail,) = {step.detail for step in snapshots.plan("ada", "..").steps}
     assert "deleted while" in detail
 
 
@@ -235,12 +235,12 @@ def test_read_only_directories_are_restored() -> None:
 
 
 def test_a_mode_that_is_set_during_the_scan_is_kept(snapshots: LocalSnapshots, tmp_path: Path) -> None:
-    """An undo does not replace a directory whose mode somebody has set after the preview, at whatever moment."""
+    """An undo does not replace a directory whose mode somebody has set after the plan, at whatever moment."""
     write_files(shop := tmp_path.resolve() / "shop", {".git/HEAD": "", "a": LINES})
     call(snapshots, shop, "rm a && mkdir -m 755 a && mkdir a/b")
     for steps in count():
         (shop / "a").chmod(0o755)
-        undo = snapshots.requests.undo(UndoSelection("w", "ada"), snapshots.preview("ada").fingerprint)
+        undo = snapshots.requests.undo(UndoSelection("w", "ada"), snapshots.plan("ada").fingerprint)
         (shop / "a").chmod(0o755)  # so that the scan looks at it
         if len([*islice(undo, steps)]) < steps:
             break

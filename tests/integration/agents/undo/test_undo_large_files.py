@@ -152,7 +152,7 @@ def test_a_damaged_copy_is_not_restored(snapshots: LocalSnapshots, shop: Path) -
         (shop / "rows.csv").write_text("new")
     write_random(list_copies(shop)[0])
 
-    done = snapshots.run(snapshots.requests.undo(UndoSelection("w", "ada"), snapshots.preview("ada").fingerprint))
+    done = snapshots.run(snapshots.requests.undo(UndoSelection("w", "ada"), snapshots.plan("ada").fingerprint))
 
     assert [step.detail for step in done.steps] == ["its saved content is damaged"]
     assert (shop / "rows.csv").read_text() == "new"

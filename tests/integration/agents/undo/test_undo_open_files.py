@@ -56,7 +56,7 @@ def test_a_database_waits_for_its_program(snapshots: LocalSnapshots, shop: Path,
             assert {(step.action, step.detail) for step in snapshots.undo("ada", *only).steps} == {("skip", why)}
         assert query(shop, "SELECT * FROM orders") == []
 
-    assert {step.action for step in snapshots.preview("ada").steps} == {"unsure" if mode == "WAL" else "restore"}
+    assert {step.action for step in snapshots.plan("ada").steps} == {"unsure" if mode == "WAL" else "restore"}
     plan = snapshots.undo("ada", "dev.db")
 
     assert query(shop, "SELECT * FROM orders") == [(1,), (2,)], plan.steps
@@ -101,7 +101,7 @@ def test_a_file_is_opened_after_the_plan(
     """The check is repeated just before the write."""
     with snapshots.calling(shop):
         (shop / "app.log").write_text("started\n")
-    fingerprint = snapshots.preview("ada").fingerprint
+    fingerprint = snapshots.plan("ada").fingerprint
     carry_out = restore.carry_out
 
     def open_and_carry_out(*arguments: Any) -> None:

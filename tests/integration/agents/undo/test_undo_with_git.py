@@ -37,7 +37,7 @@ PULLED = "COLLEAGUE LIBRARY"
 
 
 class GitStory(NamedTuple):
-    """Calls, commands of the user and undos; then the words that a last undo leaves, and a part of its preview."""
+    """Calls, commands of the user and undos; then the words that a last undo leaves, and a part of its plan."""
 
     commands: list[str]
     words: str
@@ -114,7 +114,7 @@ def read_words(shop: Path) -> str:
 
 @for_each_row("story", STORIES)
 def test_only_the_own_work_is_undone(story: GitStory) -> None:
-    """The lines of others stay, the agent's go unless the preview gives a reason, and a second undo changes nothing."""
+    """The lines of others stay, the agent's go unless the plan gives a reason, and a second undo changes nothing."""
     check_story(story, is_private=True)
 
 
@@ -153,7 +153,7 @@ def check_story(story: GitStory, *, is_private: bool) -> None:
 
         assert read_words(shop) == story.words, plan.steps
         assert story.remark in " ".join(step.detail for step in plan.steps)
-        assert snapshots.preview("ada").files == 0
+        assert snapshots.plan("ada").files == 0
 
 
 @pytest.mark.parametrize(

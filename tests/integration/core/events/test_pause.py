@@ -86,8 +86,8 @@ async def test_a_restored_server_sends_nothing_until_it_is_resumed(tmp_path: Pat
                 await emit(server, "after")
         async with serve(tmp_path / "copy", *ALLOW) as server:
             options = ("--url", server.url, "--token-file", server.data_dir / "token")
-            preview = await run_command(tmp_path, "event", "delivery", "resume", "--dry-run", *options)
-            assert preview.out == "paused: 1 webhook, 4 events waiting\n"
+            dry_run = await run_command(tmp_path, "event", "delivery", "resume", "--dry-run", *options)
+            assert dry_run.out == "paused: 1 webhook, 4 events waiting\n"
             assert sorted(to.subjects()) == ["sent-1", "sent-2"]
 
             resumed = await run_command(tmp_path, "event", "delivery", "resume", *options)

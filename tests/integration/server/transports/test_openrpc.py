@@ -36,7 +36,7 @@ FIXTURES = Path(__file__).parents[3] / "fixtures"
 JSON_SCHEMA = "https://meta.json-schema.tools"
 TOKEN = "a-token-of-at-least-sixteen"
 WITHOUT_EXAMPLE = {"command.list", "rpc.discover"}  # they return the whole document
-WITHOUT_EXAMPLE |= {"undo.preview", "undo.apply", "undo.diff", "undo.status"}  # they depend on the disk of the server
+WITHOUT_EXAMPLE |= {"undo.plan", "undo.apply", "undo.diff", "undo.status"}  # they depend on the disk of the server
 VARIES = {
     "today",
     "createdAt", "updatedAt", "startedAt", "assignedAt", "completedAt", "leaseUntil", "runAt", "deadline", "time",

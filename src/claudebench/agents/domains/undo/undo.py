@@ -73,16 +73,16 @@ class SelectChanges(msgspec.Struct, rename="camel", forbid_unknown_fields=True, 
     ] = field(default_factory=list)
 
 
-class PreviewUndo(SelectChanges, kw_only=True):
-    """A request to plan an undo (`undo.preview`)."""
+class PlanUndo(SelectChanges, kw_only=True):
+    """A request to plan an undo (`undo.plan`)."""
 
     with_unsure: Annotated[bool, Meta(description="Also revert the changes that somebody else may have made")] = False
 
 
-class ApplyUndo(PreviewUndo):
-    """A request to apply a previewed undo (`undo.apply`)."""
+class ApplyUndo(PlanUndo):
+    """A request to apply a planned undo (`undo.apply`)."""
 
-    fingerprint: Annotated[str, Meta(min_length=1, max_length=64, description="The preview's fingerprint")]
+    fingerprint: Annotated[str, Meta(min_length=1, max_length=64, description="The plan's fingerprint")]
 
 
 class ForgetFile(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
@@ -101,7 +101,7 @@ class DismissLoss(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class CallSaved(EventPayload):
-    """A call that can be undone: its id for `undo.preview`, and the number of files that it changed."""
+    """A call that can be undone: its id for `undo.plan`, and the number of files that it changed."""
 
     call: str
     files: int
@@ -203,14 +203,14 @@ async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots)
     return cast("model.SavedCalls", calls)
 
 
-@handler("undo.preview", changes=False, right="operator", policy=UNLIMITED)
-async def preview(
-    request: PreviewUndo, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
+@handler("undo.plan", changes=False, right="operator", policy=UNLIMITED)
+async def plan_undo(
+    request: PlanUndo, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoPlan:
     """Return what `undo.apply` would do with each file. Needs the operator token."""
     selection = await _build_selection(request, context, snapshots, checkouts)
     # The "undo" request only plans here. It changes files only if it is also given the plan's fingerprint, a hash
-    # that this preview returns and `undo.apply` sends back to prove that the plan is still the same.
+    # that this command returns and `undo.apply` sends back to prove that the plan is still the same.
     return cast("model.UndoPlan", await snapshots.request("undo", selection))
 
 
@@ -218,7 +218,7 @@ async def preview(
 async def apply(
     request: ApplyUndo, context: Context, events: UndoEvents, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoPlan:
-    """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
+    """Revert the changes of a call, an agent or a task, as in the plan. Needs the operator token."""
     selection = await _build_selection(request, context, snapshots, checkouts)
     plan: model.UndoPlan = await snapshots.request("undo", selection, request.fingerprint)
     if plan.undo_id:  # an undo that changed nothing has no id
@@ -311,14 +311,14 @@ async def _build_selection(
             if lease.checkout.startswith(f"{checkouts.host}:"):
                 _host, _, root = lease.checkout.partition(":")
                 leased[f"{root}/{lease.path}"] = lease.instance_id
-    with_unsure = isinstance(request, PreviewUndo) and request.with_unsure
+    with_unsure = isinstance(request, PlanUndo) and request.with_unsure
     return model.UndoSelection(context.workspace, request.target, tuple(request.only), leased, with_unsure)
 
 
-COMMANDS = (list_, preview, apply, dismiss, diff, forget, status)
+COMMANDS = (list_, plan_undo, apply, dismiss, diff, forget, status)
 EXAMPLES = {
     "undo.list": CommandDocs((Example("no agent has changed a checkout", {}, {"calls": []}),)),
-    "undo.preview": CommandDocs(errors=(NotFound,)),
+    "undo.plan": CommandDocs(errors=(NotFound,)),
     "undo.apply": CommandDocs(errors=(NotFound, Conflict)),
     "undo.dismiss": CommandDocs((Example("the work was not needed", {"call": "c-41"}, {"id": "1764000000000-0"}),)),
     "undo.diff": CommandDocs(errors=(NotFound,)),

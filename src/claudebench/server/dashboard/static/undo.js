@@ -12,14 +12,14 @@ addEventListener("click", ({ target }) => {
   if (target.matches("[data-undo]")) request(target);
 });
 
-// Requests the preview, or with its fingerprint the undo. `withUnsure` adds the changes that others may have made.
+// Requests the plan, or with its fingerprint the undo. `withUnsure` adds the changes that others may have made.
 async function request(button, withUnsure = false, fingerprint) {
   const number = ++latest;
   const { undo: target, workspace } = button.dataset;
   title.textContent = `Undo ${target}`;
   dialog.showModal();
   show(fingerprint ? "The files are being restored." : "The files are being compared.");
-  const plan = await call(fingerprint ? "undo.apply" : "undo.preview", workspace, { target, withUnsure, fingerprint }).catch((error) => error);
+  const plan = await call(fingerprint ? "undo.apply" : "undo.plan", workspace, { target, withUnsure, fingerprint }).catch((error) => error);
   if (plan.undoId) button.dispatchEvent(new CustomEvent("called", { bubbles: true }));
   if (number !== latest) return;
   if (plan instanceof Error) return show(plan.message.replace(/^./, (first) => first.toUpperCase()));
