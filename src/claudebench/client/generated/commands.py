@@ -1477,13 +1477,13 @@ class TraceCommands(CommandGroup):
 
 
 class UndoCommands(CommandGroup):
-    """The commands `undo.*`. Right `operator`: apply, diff, dismiss, forget, list, preview, status."""
+    """The commands `undo.*`. Right `operator`: apply, diff, dismiss, forget, list, plan, status."""
 
     def apply(
         self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, with_unsure: bool | None = None,
         **options: Unpack[CallOptions],
     ) -> UndoPlan:
-        """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
+        """Revert the changes of a call, an agent or a task, as in the plan. Needs the operator token."""
         return self._run(
             "undo.apply", UndoPlan, options, fingerprint=fingerprint, target=target, only=only, withUnsure=with_unsure,
         )
@@ -1509,12 +1509,12 @@ class UndoCommands(CommandGroup):
             "undo.list", SavedCalls, options, target=target, limit=limit, allWorkspaces=all_workspaces, only=only,
         )
 
-    def preview(
+    def plan(
         self, target: str, *, only: Sequence[str] | None = None, with_unsure: bool | None = None,
         **options: Unpack[CallOptions],
     ) -> UndoPlan:
         """Return what `undo.apply` would do with each file. Needs the operator token."""
-        return self._run("undo.preview", UndoPlan, options, target=target, only=only, withUnsure=with_unsure)
+        return self._run("undo.plan", UndoPlan, options, target=target, only=only, withUnsure=with_unsure)
 
     def status(self, **options: Unpack[CallOptions]) -> UndoStatus:
         """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""

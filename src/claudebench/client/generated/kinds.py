@@ -21,7 +21,7 @@ REPEATABLE = frozenset({
     "session.timeline", "state.get", "state.list", "system.batch.process", "system.get_state", "system.health",
     "system.heartbeat", "system.metrics", "system.quorum.vote", "system.register", "task.backlog", "task.count",
     "task.create_token", "task.get", "task.history", "task.list", "task.output", "task.renew", "task.wait", "task.why",
-    "todo.list", "trace.get", "trace.list", "undo.diff", "undo.forget", "undo.list", "undo.preview", "undo.status",
+    "todo.list", "trace.get", "trace.list", "undo.diff", "undo.forget", "undo.list", "undo.plan", "undo.status",
     "usage.list", "usage.report", "vote.get", "vote.list", "webhook.get", "webhook.list", "webhook.test",
     "workspace.get", "workspace.list",
 })
@@ -34,5 +34,5 @@ FOR_PERSONS = frozenset({
     "issue.withdraw", "lease.release", "limit.set", "loss.review", "member.add", "member.remove", "member.rotate",
     "pattern.switch", "pull_request.assign", "pull_request.deliver", "pull_request.record", "record.list_workspaces",
     "record.rebuild", "record.verify", "task.answer", "undo.apply", "undo.diff", "undo.dismiss", "undo.forget",
-    "undo.list", "undo.preview", "undo.status", "webhook.add", "webhook.remove", "webhook.rotate", "webhook.test",
+    "undo.list", "undo.plan", "undo.status", "webhook.add", "webhook.remove", "webhook.rotate", "webhook.test",
 })

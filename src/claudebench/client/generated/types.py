@@ -498,10 +498,10 @@ class CommentedTask(ApiType, kw_only=True):
     """The next step"""
 
 
-class ComponentMember(ApiType, kw_only=True):
+class ComponentParticipant(ApiType, kw_only=True):
     """A server process that runs the component. `epoch` is the epoch for which it reported `state`.
 
-    Its membership expires at `lease_until` unless the process renews it.
+    Its lease expires at `lease_until` unless the process renews it.
     """
 
     process: str
@@ -522,7 +522,7 @@ class ComponentStatus(ApiType, kw_only=True):
     strategy: str
     epoch: int
     phase: str
-    members: list[ComponentMember]
+    participants: list[ComponentParticipant]
     target: str | None = None
     former: str | None = None
     reason: str | None = None
@@ -774,7 +774,16 @@ class FinishedTask(ApiType, kw_only=True):
     is_reported: bool = False
 
 
-class FleetMember(ApiType, kw_only=True):
+class FleetMetrics(ApiType, kw_only=True):
+    """The servers and the load of a fleet. `missing` servers did not reply in time, so they are not measured."""
+
+    servers: list[MeasuredServer]
+    missing: list[str]
+    backlog: Backlog
+    load_balance: LoadBalance
+
+
+class FleetNode(ApiType, kw_only=True):
     """A server or instance. `status` is `disputed` if some observers reach it and others do not.
 
     `unreachable_from` has at most 10 of the observers that do not reach it. Only servers have a `url`.
@@ -785,15 +794,6 @@ class FleetMember(ApiType, kw_only=True):
     incarnation: int = 1
     unreachable_from: list[str] = []
     url: str | None = None
-
-
-class FleetMetrics(ApiType, kw_only=True):
-    """The servers and the load of a fleet. `missing` servers did not reply in time, so they are not measured."""
-
-    servers: list[MeasuredServer]
-    missing: list[str]
-    backlog: Backlog
-    load_balance: LoadBalance
 
 
 class ForgottenFiles(ApiType, kw_only=True):
@@ -819,8 +819,8 @@ class GossipAccepted(ApiType, kw_only=True):
 class GossipView(ApiType, kw_only=True):
     """The running servers, the instances in reports, and the partitions. `converged` is whether all observers agree."""
 
-    servers: list[FleetMember]
-    instances: list[FleetMember]
+    servers: list[FleetNode]
+    instances: list[FleetNode]
     partitions: list[PartitionState]
     converged: bool
 
