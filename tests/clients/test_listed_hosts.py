@@ -1,4 +1,4 @@
-"""Each real agent reaches its model under the strict list, and the calls that it makes unasked are not reported."""
+"""Each real agent reaches its model under the allowlist, and the calls that it makes unasked are not reported."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def edit(user: User, name: str, old: str, new: str) -> None:
 
 @pytest.fixture(autouse=True)
 async def _strict_repository(user: User) -> None:
-    """Give the user a task under the strict list, and agents that send their usual statistics."""
+    """Give the user a task under the allowlist, and agents that send their usual statistics."""
     scratch_repository(user.repository, {"probe.sh": PROBE})
     user.save_project("sandbox = true", 'sandbox_network = "listed"')
     edit(user, ".codex/config.toml", "[analytics]\nenabled = false", "")

@@ -216,7 +216,7 @@ async def test_a_late_answer_counts_for_the_repeated_call(user: User) -> None:
     api = await user.run("claude-code", call, answer, shell("claude-code", "ls"), call)
 
     assert "claudebench approval allow q-1" in api.results[0]
-    assert f"The user has allowed {DELETE} (question q-1). Repeat exactly this call now." in api.prompts
+    assert f"The user has allowed {DELETE} (request q-1). Repeat exactly this call now." in api.prompts
     assert not (user.repository / ".git").exists()
 
 

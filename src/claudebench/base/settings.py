@@ -131,7 +131,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     notify: Annotated[
         Literal["on", "off"],
         Meta(
-            description="when a question of an agent has waited for 20 seconds: a notification on the desktop of this "
+            description="when an agent has waited for you for 20 seconds: a notification on the desktop of this "
             "machine, and the bell of a terminal that shows `claudebench`. The end of a run is also notified"
         ),
     ] = "off"

@@ -64,7 +64,7 @@ def app(context: click.Context, url: str, token_file: Path | None, json: bool) -
 
     It turns a backlog into checked commits.
 
-    Without a command, it shows what all agents do, and asks the questions that wait for you.
+    Without a command, it shows what all agents do, and lets you answer their approval requests.
     """
     if context.invoked_subcommand not in WITHOUT_UPDATE_NOTE:
         _report_old_server()

@@ -30,7 +30,7 @@ DONE = 0
 FAILED = 1
 USAGE = 2
 NAMES = [
-    "settings", "rules", "data dir", "token", "data", "lock", "disk", "sizes", "port", "notices", "server", "halts",
+    "settings", "rules", "data dir", "token", "data", "lock", "disk", "sizes", "port", "notify", "server", "halts",
     "tasks", "undo", "usage", "store", "durability", "clock", "python", "packages", "bubblewrap",
     "open files", "memory",
 ]  # fmt: skip

@@ -417,7 +417,7 @@ async def test_a_cancelled_part_does_not_block_its_parent(ledger: Ledger, change
     await getattr(ledger, command)(first)
     question = (await ledger.get(parent)).question
     assert question
-    assert question.text.startswith(f"Its part t-{first} was cancelled.")
+    assert question.text.startswith(f"Its subtask t-{first} was cancelled.")
     await changes.answer(parent, text="Go on")
     await ledger.complete(second, WORKER)
     assert await changes.claim_all() == [parent]

@@ -56,7 +56,7 @@ local function describe_answers(i)
       unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'call', 'isReceived'))
     if call and not is_received and state ~= 'closed' then
       local text = cjson.decode(call).call
-      local shown = #text <= CALL_SHOWN and text .. ' (question ' .. id .. ')' or 'the call of question ' .. id
+      local shown = #text <= CALL_SHOWN and text .. ' (request ' .. id .. ')' or 'the call of request ' .. id
       lines[#lines + 1] = 'The user has ' .. state .. ' ' .. shown
         .. (state == 'allowed' and '. Repeat exactly this call now.' or '. ' .. reason)
     end

@@ -24,7 +24,7 @@ PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 CONTEXT_FIELDS = {"opencode": "context", "copilot": "additionalContext"}  # these show the user only denials
 TOO_LARGE = "This call is too large to be checked. Split it into smaller ones."
 IN_SANDBOX = "ClaudeBench cannot be reached, so this call did not run. Repeat it. If that keeps failing, end your turn."
-REPEAT = "A proxy ended this call before it was decided. Repeat exactly this call; a question about it stays open."
+REPEAT = "A proxy ended this call before it was decided. Repeat exactly this call; its approval request stays open."
 
 
 class Outage:

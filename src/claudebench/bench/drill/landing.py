@@ -93,7 +93,7 @@ def landed_as_series(evidence: LandingEvidence) -> Cases:
         tasks = [task for _, task in project.find_commits(f"main..{tip}")]
         has_merges = project.shell(f"git rev-list --merges main..{tip}")
         is_series = all(tasks) and len(set(tasks)) == len(tasks) and not has_merges
-        yield is_series, f"the branch has moved to {tip}, which is not a series with one commit for each task"
+        yield is_series, f"the branch has moved to {tip}, which does not have one commit for each task"
 
 
 def no_lost_work(evidence: LandingEvidence) -> Cases:

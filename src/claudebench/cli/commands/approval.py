@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.client.generated.types import AnswerInForce, Question
 
 app = create_group("approval", "claudebench approval watch")
-app.add_command(lazy("watch", "screen.approval_watch", "Answer each agent's question as it arrives, with one key."))
+app.add_command(lazy("watch", "screen.approval_watch", "Answer each approval request as it arrives, with one key."))
 
 
 @app.command("list", epilog=example("claudebench approval list"))
@@ -121,12 +121,12 @@ def _declare_answer(decision: AnswerDecision, help_text: str, example_line: str)
     """Register the command `approval allow` or `approval deny`."""
 
     @app.command(decision, help=help_text, epilog=example(example_line))
-    @click.argument("question_id", metavar="ID", help="Id of the question, such as q-7 or 7.")
+    @click.argument("question_id", metavar="ID", help="Id of the request, such as q-7 or 7.")
     @click.argument("reason", metavar="[TEXT...]", nargs=-1, help="A message for the agent.")
     @click.option("--session", is_flag=True, help="Apply the answer to matching calls in this agent session.")
     @click.option("--always", is_flag=True, help="Apply the answer to matching calls of every agent from now on.")
     @url_option
-    @click.option("--workspace", metavar="NAME", help="Workspace of the question, if several have one with this id.")
+    @click.option("--workspace", metavar="NAME", help="Workspace of the request, if several have one with this id.")
     @token_file_option
     @json_option
     def answer(**values: Any) -> None:

@@ -615,7 +615,7 @@ add_commands(
             "commitMessage": "For a worker's program: the message for the whole change",
             "note": "For a worker's program: what the reviewer should know",
             "reply": "For a worker's program: the answer to the comments on its pull request",
-            "parts": 'A part of a split, such as {"text": "Test it", "after": ["#1"]}; repeat the option',
+            "parts": 'A subtask of a split, such as {"text": "Test it", "after": ["#1"]}; repeat the option',
         },
         show=print_finished,
         for_worker="agent.set_report",

@@ -32,7 +32,7 @@ def print_webhooks(answer: WebhookPage) -> None:
 
 
 def _webhook_row(webhook: Webhook) -> tuple[Any, ...]:
-    notices = f"{webhook.format} notices for {webhook.member or 'everybody'}"
+    notices = f"{webhook.format} notifications for {webhook.member or 'everybody'}"
     events = notices if webhook.format else webhook.events
     return webhook.id, webhook.state, events, webhook.retries, webhook.url, webhook.description
 
@@ -47,7 +47,7 @@ add_commands(
         name="add",
         command="webhook.add",
         request_type=f"{MODEL}:WebhookAddRequest",
-        help="Send events, or notices for a phone, to a URL. Prints the signing secret, which is not shown again.",
+        help="Send events, or notifications for a phone, to a URL. Prints the signing secret only this once.",
         example="claudebench event webhook add https://hooks.example.com/tasks --events 'task.*'",
         arguments=("url",),
     ),
@@ -91,7 +91,7 @@ add_commands(
         command="webhook.test",
         request_type=f"{MODEL}:WebhookIdRequest",
         result_type=lambda: results.WebhookTestResult,
-        help="Send a test event or notice, and print the response. Exits with 1 if it was not accepted.",
+        help="Send a test event or notification, and print the response. Exits with 1 if it was not accepted.",
         example="claudebench event webhook test wh-1",
         arguments=("id",),
         changes=False,

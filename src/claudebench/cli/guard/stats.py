@@ -26,7 +26,7 @@ OVERRIDE = '\n[[override]]\nid = "{}"\naction = "warn"\nwhy = "claudebench guard
 
 
 @click.command(epilog=example("claudebench guard stats --since 7d"))
-@click.option("--since", default="30d", show_default=True, help="Age of the oldest question, such as 30d, 12h or 45m.")
+@click.option("--since", default="30d", show_default=True, help="Age of the oldest request, such as 30d, 12h or 45m.")
 @with_global_client
 @json_option
 def stats(client: TerminalClient, since: str, json: bool) -> None:
@@ -51,11 +51,11 @@ def stats(client: TerminalClient, since: str, json: bool) -> None:
         output.print_json({"since": questions[0].time if questions else None, "rules": rules, "offered": offered})
     elif rows:
         output.print_table(COLUMNS, rows)
-        output.print_note(f"questions since {questions[0].time.partition('T')[0]}, in all repositories")
+        output.print_note(f"approval requests since {questions[0].time.partition('T')[0]}, in all repositories")
         for rule in offered:
             if not (sys.stdin.isatty() and sys.stdout.isatty()):
                 output.print_note(f"you always allowed {rule}; to silence it: claudebench guard silence {rule}")
-            elif click.confirm(f"You always allowed {rule}. Run all its calls without a question from now on?"):
+            elif click.confirm(f"You always allowed {rule}. Run all its calls without approval from now on?"):
                 click.get_current_context().invoke(silence, rule=rule)
     else:
         output.print_text(f"No rule has asked in the last {since}. To check that the guard is on: claudebench doctor")

@@ -20,16 +20,16 @@ if TYPE_CHECKING:
 
 REFRESH_S = 1.0
 ROWS_BELOW = 6  # terminal rows needed for the text around a call
-WAITING = "Waiting for questions of your agents. q ends this."
+WAITING = "Waiting for approval requests. q ends this."
 
 
 @click.command(epilog=example("claudebench approval watch"))
 @with_global_client
 @json_option
 def watch(client: TerminalClient, json: bool) -> None:
-    """Answer each agent's question as it arrives, with one key.
+    """Answer each approval request as it arrives, with one key.
 
-    In a pipe, or with --json, each question is printed once.
+    In a pipe, or with --json, each request is printed once.
     """
     prompt = QuestionPrompt(client)
     with suppress(KeyboardInterrupt):

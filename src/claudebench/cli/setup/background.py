@@ -330,7 +330,7 @@ def _print_attention(attention: NeededAttention) -> None:
     for halt in attention.halts.result.halts:
         output.print_text(describe_halt(halt))
     if questions := attention.questions.result.questions:
-        noun = "question waits" if len(questions) == 1 else "questions wait"
+        noun = "approval request waits" if len(questions) == 1 else "approval requests wait"
         oldest = format_duration(questions[0].age_ms)
         output.print_text(
             f"{len(questions)} {noun} for your answer (the oldest for {oldest}): claudebench approval watch"

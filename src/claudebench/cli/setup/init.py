@@ -197,7 +197,7 @@ def _check_token_for_agents(server: str, token_file: Path) -> None:
         raise SettingsError("you are a viewer of this server, so your agents could not work; ask for the role member")
     if role in ROLES["person"]:
         raise SettingsError(
-            f"{token_file} has a user's token, with which agents could answer their own questions; "
+            f"{token_file} has a user's token, with which agents could approve their own calls; "
             "ask the operator to run: claudebench member add NAME"
         )
 

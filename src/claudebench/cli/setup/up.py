@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 @click.option("--workspace", help="Workspace of requests that name none [default: default].")
 @click.option("--durability", help="When writes reach the disk: everysec or always [default: everysec].")
 @click.option("--limits", help="Rate limits and loop detection, on or off [default: on].")
-@click.option("--notify", help="Notify you when an agent's question has waited for 20 s, on or off [default: off].")
+@click.option("--notify", help="Notify you when an agent has waited for you for 20 s, on or off [default: off].")
 @click.option(
     "--retain-days", metavar="DAYS", help="Days to keep finished tasks and handled events, 1 to 3650 [default: 7]."
 )

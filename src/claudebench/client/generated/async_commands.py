@@ -120,7 +120,7 @@ class AsyncApprovalCommands(AsyncCommandGroup):
     async def close(
         self, id: str, reason: str, *, in_dialog: bool | None = None, **options: Unpack[CallOptions],
     ) -> Answer:
-        """Remove a question of this session from the queue, because the call has ended or was answered elsewhere."""
+        """Remove this session's approval request, because the call has ended or was answered elsewhere."""
         return await self._run("approval.close", Answer, options, id=id, reason=reason, inDialog=in_dialog)
 
     async def list(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> QuestionList:
@@ -155,7 +155,8 @@ class AsyncApprovalCommands(AsyncCommandGroup):
         return await self._run("approval.revoke", RevokedAnswer, options, id=id)
 
     async def wait(self, id: str, *, timeout_ms: int | None = None, **options: Unpack[CallOptions]) -> Answer:
-        """Wait for the answer to a question of this session. The state is still `open` if there is none in time."""
+        """Wait for the answer to this session's approval request. The state is still `open` if there is none in time.
+        """
         return await self._run("approval.wait", Answer, options, id=id, timeoutMs=timeout_ms)
 
 
@@ -278,7 +279,7 @@ class AsyncChangeCommands(AsyncCommandGroup):
         failed: int | None = None, pull_requests: int | None = None, unopened: int | None = None,
         idle_ms: int | None = None, stays: bool | None = None, **options: Unpack[CallOptions],
     ) -> ChangeEndRunResult:
-        """Notify the caller's user that a worker has run out of tasks. Workers that end together cause one notice."""
+        """Notify the caller's user that a worker has run out of tasks. Workers that end together notify only once."""
         summary = given(
             waiting=waiting, asking=asking, unfinished=unfinished, failed=failed, pullRequests=pull_requests,
             unopened=unopened,
@@ -600,7 +601,7 @@ class AsyncHookCommands(AsyncCommandGroup):
         session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
         agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> PermissionAnswer:
-        """Request the user's approval in the question queue, while or before the agent shows its own dialog."""
+        """Request the user's approval in the approval queue, while or before the agent shows its own dialog."""
         return await self._run(
             "hook.permission_request", PermissionAnswer, options, tool=tool, params=params, waitMs=wait_ms,
             workerTask=worker_task, dialog=dialog, isHeadless=is_headless, sessionId=session_id,
@@ -794,7 +795,7 @@ class AsyncIssueCommands(AsyncCommandGroup):
         updated_at: int | None = None, cancels: Literal["all", "nothing", "uncompleted"] | None = None,
         **options: Unpack[CallOptions],
     ) -> IssueUpdate:
-        """Record that an issue is no longer wanted, and cancel its task and the task's parts."""
+        """Record that an issue is no longer wanted, and cancel its task and the task's subtasks."""
         return await self._run(
             "issue.withdraw", IssueUpdate, options, repository=repository, number=number, state=state,
             updatedAt=updated_at, cancels=cancels,
@@ -1456,7 +1457,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         self, id: str, parts: Sequence[NewTask], *, instance_id: str | None = None, epoch: int | None = None,
         sandboxed: bool | None = None, **options: Unpack[CallOptions],
     ) -> Task:
-        """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt."""
+        """Create 2 to 20 subtasks of a task, and release it until they are completed. This uses no attempt."""
         return await self._run(
             "task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch, sandboxed=sandboxed,
         )
@@ -1609,7 +1610,8 @@ class AsyncWebhookCommands(AsyncCommandGroup):
         member: str | None = None, description: str | None = None, retries: int | None = None,
         **options: Unpack[CallOptions],
     ) -> WebhookAddResult:
-        """Send new events or notices to a URL. The reply contains the signing secret, which is not shown again."""
+        """Send new events or notifications to a URL. The reply contains the signing secret, which is not shown again.
+        """
         return await self._run(
             "webhook.add", WebhookAddResult, options, url=url, events=events, format=format, member=member,
             description=description, retries=retries,
@@ -1634,7 +1636,7 @@ class AsyncWebhookCommands(AsyncCommandGroup):
         return await self._run("webhook.rotate", WebhookRotateResult, options, id=id, keepSeconds=keep_seconds)
 
     async def test(self, id: str, **options: Unpack[CallOptions]) -> WebhookTestResult:
-        """Send a signed `webhook.ping` or a sample notice immediately, and return the status of the response."""
+        """Send a signed `webhook.ping` or a sample notification immediately, and return the status of the response."""
         return await self._run("webhook.test", WebhookTestResult, options, id=id)
 
 

@@ -70,9 +70,9 @@ class Answer(ApiType, kw_only=True):
     id: str
     state: KnownValues["allowed", "closed", "denied", "open"]
     reason: str
-    """What the user wrote, or why the question was closed"""
+    """What the user wrote, or why the request was closed"""
     age_ms: int
-    """How long an open question has waited"""
+    """How long an open request has waited"""
     in_dialog: bool = False
     """From `approval.close`: it was answered in the agent's dialog"""
 
@@ -2050,7 +2050,7 @@ class Task(ApiType, kw_only=True):
     """The chosen agent; `metadata.agent` ran last"""
     parent_id: str | None = None
     children: list[str] | None = None
-    """Ids of up to 100 tasks that are parts of this one, in replies of task.get"""
+    """Ids of up to 100 subtasks, in replies of task.get"""
     needed_by: list[str] | None = None
     """Ids of up to 100 tasks that wait for this one, in replies of task.get"""
     timeout_ms: int | None = None
@@ -2068,7 +2068,7 @@ class Task(ApiType, kw_only=True):
     """Id of the instance that holds or finished the task"""
     question: TaskQuestion | None = None
     is_split: bool | None = None
-    """Whether its parts do its work; unknown in the SQL record"""
+    """Whether its subtasks do its work; unknown in the SQL record"""
     result: Any = None
     error: Any = None
     started_at: str | None = None
@@ -2197,7 +2197,7 @@ class TaskCreateRequest(ApiType, kw_only=True):
     agent: str | None = None
     """Agent that must do the task, and its model, such as codex or claude:haiku"""
     parent_id: str | None = None
-    """Task that this one is a part of"""
+    """Task that this one is a subtask of"""
     retry_delay_ms: int | None = None
     """Time until a failed attempt is repeated, doubled with each further one, in milliseconds; default: 1 second for a
     task with a type, else none

@@ -1,7 +1,7 @@
 """The server's record of a pull request, and the feedback that goes back to its task.
 
-A top-level task and its parts share one series, one branch and one pull request. After a merge or a close, further work
-on the task gets a new series, so a branch is never reused.
+A top-level task and its subtasks share one series, one branch and one pull request. After a merge or a close, further
+work on the task gets a new series, so a branch is never reused.
 """
 
 from __future__ import annotations
@@ -75,7 +75,9 @@ class PullRequestRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defau
     reply_key: Annotated[str, Meta(description="The key of the review that `reply` answers")] = ""
     previous: Annotated[str, Meta(description="The task's earlier series, which was merged or closed")] = ""
     task_status: Annotated[str, Meta(description="The top-level task's status; empty after its deletion")] = ""
-    is_ready: Annotated[bool, Meta(description="It has landed work, and the task and its parts are completed")] = False
+    is_ready: Annotated[bool, Meta(description="It has landed work, and the task and its subtasks are completed")] = (
+        False
+    )
 
     @property
     def is_active(self) -> bool:

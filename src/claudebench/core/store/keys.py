@@ -60,7 +60,7 @@ KEYS: dict[str, Key] = {
             "meta7",
             "hash",
             "The workspace's counters and bookkeeping. `seq`, `lockTerm`, `questionSeq`, `answerSeq`: the last task "
-            "number, lock term, question number and remembered answer number. `lastSweep`, `lastGap`, `graceFrom`, "
+            "number, lock term, approval number and remembered answer number. `lastSweep`, `lastGap`, `graceFrom`, "
             "`postponed`: timing of the sweep, which releases expired tasks. `expirySeen`, `expiryFrom`: used to "
             "pause deletions after a clock jump. `aging`, `reorder`: how fast waiting tasks gain priority, and the "
             "next task to re-sort. `schedulesMs`: the latest time from which a scheduled run was planned. "
@@ -265,7 +265,7 @@ KEYS: dict[str, Key] = {
         Key("endedpulls", "ended_pull_requests", "list", "The last 10,000 merged or closed pull requests."),
         Key("series", "series", "hash", "The merge queue's series: name -> record (MessagePack). At most 1,000."),
         Key("previews", "previews", "hash", "Requested previews: user and change -> MessagePack. At most 32."),
-        Key("runnotices", "run_notices", "hash", "The notice about each user's last run: user -> MessagePack."),
+        Key("runnotices", "run_notices", "hash", "The notification of each user's last run: user -> MessagePack."),
         Key("seriesage", "series_age", "zset", "When each series was last written."),
         Key("freeing", "freeing", "set", "Tasks whose dependents have not all been updated yet."),
         Key("done", "done", "string", "A bitmap. Bit n is set if task n was completed, even if it was later deleted."),
@@ -403,8 +403,8 @@ KEYS: dict[str, Key] = {
             "webhook:{id}",
             "hash",
             "One webhook: `doc`, `createdMs`, `secret`. `former`, `formerMs`: the previous secret and when it "
-            "expires. `off`, `offMs`: why and when the webhook was disabled. `noticeMs`: when it last sent a notice. "
-            "`coveredMs`: the time of the newest question included in a notice.",
+            "expires. `off`, `offMs`: why and when the webhook was disabled. `noticeMs`: when it last notified. "
+            "`coveredMs`: the time of the newest wait that a notification included.",
         ),
         Key(
             "webhookmeta",
@@ -491,8 +491,7 @@ KEYS: dict[str, Key] = {
             "budget",
             "budget:{name}",
             "hash",
-            "Global. One day's or task's budget state: its raised limit, and the notices already given. Kept for 90 "
-            "days.",
+            "Global. One day's or task's budget state: its raised limit, and the notifications sent. Kept for 90 days.",
         ),
         Key(
             "people",
@@ -571,22 +570,22 @@ KEYS: dict[str, Key] = {
             "zset",
             "Tool calls that destroyed work: time and details (`ms JSON`) -> call number. At most 20, kept for a day.",
         ),
-        Key("questions", "questions", "zset", "Open approval questions: id -> when it was asked."),
+        Key("questions", "questions", "zset", "Open approval requests: id -> when it was asked."),
         Key(
             "question",
             "question:{id}",
             "hash",
-            "One approval question: `call` (JSON), `actor`, `member`, `session`, `state`, `reason`. `callHash`, "
+            "One approval request: `call` (JSON), `actor`, `member`, `session`, `state`, `reason`. `callHash`, "
             "`sessionHash`, `alwaysHash`: identify the calls that an answer covers. `answer`, `answeredMs`, "
             "`remembered`: the user's answer. `inDialog`: it was answered in the agent's dialog. Kept for a day "
             "after the answer.",
         ),
-        Key("asked", "asked:{i}", "hash", "This session's questions: hash of the tool call -> question."),
+        Key("asked", "asked:{i}", "hash", "This session's approval requests: hash of the tool call -> id."),
         Key(
             "answered",
             "answered:{i}",
             "list",
-            "Questions whose answers this session has not read yet. At most 20, kept for a day.",
+            "Approval requests whose answers this session has not read yet. At most 20, kept for a day.",
         ),
         Key(
             "answers",

@@ -109,7 +109,7 @@ AGENTS = _store_gauge(
 )
 APPROVALS_WAITING = _store_gauge("claudebench_approvals_waiting", "Tool calls that wait for a user's answer")
 APPROVAL_WAITING_TIME = _store_gauge(
-    "claudebench_approval_waiting_seconds", "Time since the oldest open question was asked"
+    "claudebench_approval_waiting_seconds", "Time since the oldest open approval request was made"
 )
 HALTS = _store_gauge("claudebench_halts", "Halts of agents in force")
 FILE_LEASES = _store_gauge("claudebench_file_leases", "Files that a session has leased")

@@ -79,8 +79,8 @@ ROWS: dict[str, Sequence[Panel]] = {
             1,
             100,
         ),
-        _stat("Questions to people", "short", "max(claudebench_approvals_waiting)", 1, 10),
-        _stat("Oldest question waits", "s", "max(claudebench_approval_waiting_seconds)", 60, 600),
+        _stat("Approval requests", "short", "max(claudebench_approvals_waiting)", 1, 10),
+        _stat("Oldest request waits", "s", "max(claudebench_approval_waiting_seconds)", 60, 600),
         Panel(
             "Alerts",
             "short",
@@ -125,7 +125,7 @@ ROWS: dict[str, Sequence[Panel]] = {
     "Agents and workers": (
         Panel("Agent sessions", "short", {"{{state}}": "max by (state) (claudebench_agents)"}),
         Panel("Instances", "short", {"{{state}}": "max by (state) (claudebench_instances)"}),
-        Panel("Open questions", "short", {"open": "max(claudebench_approvals_waiting)"}),
+        Panel("Open approval requests", "short", {"open": "max(claudebench_approvals_waiting)"}),
         Panel(
             "Decisions of the guard per minute",
             "short",

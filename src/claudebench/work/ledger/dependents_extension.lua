@@ -61,8 +61,8 @@ local function leave_parent(part)
   if not parent or finished(parent) then return end
   local is_awaited = redis.call('SISMEMBER', k_waits(part.n), parent.n) == 1
   if not is_awaited and redis.call('SISMEMBER', k_stuck(part.n), parent.n) == 0 then return end
-  add_question(parent, string.format('Its part t-%d was cancelled. ' ..
-    'Answer to let this task finish without that part, or cancel it too.', part.n))
+  add_question(parent, string.format('Its subtask t-%d was cancelled. ' ..
+    'Answer to let this task finish without that subtask, or cancel it too.', part.n))
   remove_dependency(parent, part.n)
 end
 

@@ -93,7 +93,7 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
     if len(commits) > SERIES_MAX or len(ahead) == BRANCH_COMMITS_MAX:
         raise MergeQueuePaused(
             f"{LANDED} has more than {SERIES_MAX} commits that {target_ref} lacks. Check that the project has the "
-            f"right target. If it has, merge {LANDED} into it yourself, or rename that branch to start a new series."
+            f"right target. If it has, merge {LANDED} into it yourself, or rename that branch to start a new one."
         )
     return BranchContent(await _identify_all(git, commits), is_linear=len(commits) == len(kept))
 

@@ -75,7 +75,7 @@ RELEASED_MAX_S = 3600.0
 GIVEN_BACK_MAX = 3  # at this many releases, a task that the agent gives back becomes a question for the user
 REPORT_RESULT = "End by calling finish_task. Put your result into its summary, also if the task is completed."
 TEST_PROMPT = "This is only a test of the connection. Use no tool, and reply with the word OK."
-PARTS_COMPLETED = "The parts that it has waited for are completed."
+PARTS_COMPLETED = "The subtasks that it has waited for are completed."
 # Some agents would keep the task while they wait for the reset, or retry with the same login.
 _STOPPING_FAILURES = {FailureKind.USAGE_LIMIT, FailureKind.LOGIN_REFUSED}
 

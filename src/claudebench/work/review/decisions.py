@@ -497,7 +497,7 @@ def _explain_absence(series: ReviewedSeries, change: NamedChange) -> str:
     if record and is_pull_series(record.series):
         return f"can only be merged through its pull request. `claudebench review {change.name}` has the link"
     if record and record.saved_branch:
-        return f"has left the series. `claudebench review {change.name}` shows why"
+        return f"has left the landing branch. `claudebench review {change.name}` shows why"
     if record and record.is_in_series:
         return "has landed in another clone"
     return "has not landed yet"

@@ -179,7 +179,7 @@ def _describe_end(job: Job, error: BaseException) -> AttemptEnd:
             kind = ProgressKind.STOPPED if isinstance(error, ChangeStopped) else QUESTION_KINDS[error.kind]
             return AttemptEnd(kind, error.question)
         case SplitTask():
-            return AttemptEnd(ProgressKind.SPLIT, f"into {len(error.parts)} parts")
+            return AttemptEnd(ProgressKind.SPLIT, f"into {len(error.parts)} subtasks")
         case ProgramNotStarted():
             return AttemptEnd(ProgressKind.NOT_STARTED, error.reason)
         case ReleaseTask():

@@ -118,7 +118,7 @@ async def test_open_screens_survive_a_store_that_hangs(server: Server) -> None:
                 await terminal.has_shown("did not reply in time|does not reply")
         for terminal in (screen, watch):
             terminal.output = ""
-            await terminal.has_shown("h halt|Waiting for questions")
+            await terminal.has_shown("h halt|Waiting for approval requests")
 
 
 async def test_a_script_can_read_the_questions(server: Server, person: Person) -> None:

@@ -52,7 +52,7 @@ async def test_a_question_belongs_to_one_person(team: Team) -> None:
 
     assert len(set(ids)) == 3
     for other in ids[1:]:
-        with pytest.raises(Unauthorized, match="is a question for"):
+        with pytest.raises(Unauthorized, match="is a request for"):
             await ada.person.call("approval.answer", id=other, decision="allow")
         with pytest.raises(Unauthorized):
             await ada.agents.call("approval.wait", id=other, timeoutMs=0)

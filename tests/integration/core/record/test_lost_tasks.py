@@ -107,7 +107,7 @@ async def test_lost_tasks_are_created_again_once(server: Server, client: RawClie
         assert line in shown.out
     assert "t-4\tpending\tlost\tpay invoice" in shown.out
     assert "more tasks may be affected" in shown.out
-    assert "t-11 cannot be created again: it is a part of t-2" in shown.out
+    assert "t-11 cannot be created again: it is a subtask of t-2" in shown.out
 
     size = await eventually(lambda: settled_log_size(server))
     await review(server, recreate=True)

@@ -95,7 +95,7 @@ async def test_a_sample_notice(server: Server, tmp_path: Path) -> None:
         ]
 
     assert [each.code for each in results] == [0, 0, 0]
-    assert "ntfy notices for owner" in results[1].out
+    assert "ntfy notifications for owner" in results[1].out
     assert any(each.body.startswith(b"This is a test.") and each.headers["click"] == LINK for each in ntfy.requests)
 
 

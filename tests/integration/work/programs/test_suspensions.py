@@ -115,7 +115,7 @@ async def test_a_split_task_returns_after_its_parts(asking: RawClient) -> None:
     holder = await claim(asking, "python")
     with pytest.raises(Stale):
         await asking.call("task.split", **holder | {"epoch": 0}, parts=PARTS)
-    with pytest.raises(InvalidParams, match="only other parts"):  # they would wait for each other
+    with pytest.raises(InvalidParams, match="only other subtasks"):  # they would wait for each other
         await asking.call("task.split", **holder, parts=[*PARTS, {"text": "Announce it", "after": ["t-2"]}])
 
     split = await asking.call("task.split", **holder, parts=PARTS)

@@ -90,7 +90,7 @@ class ApprovalRevoked(EventPayload):
 EVENTS = (
     EventType("approval.requested", "a tool call waits for a user's approval", ApprovalRequested),
     EventType("approval.answered", "a user allowed or denied a tool call", ApprovalAnswered),
-    EventType("approval.closed", "a question needs no answer any more", ApprovalClosed),
+    EventType("approval.closed", "an approval request needs no answer any more", ApprovalClosed),
     EventType("approval.revoked", "a remembered answer was revoked", ApprovalRevoked),
 )
 
@@ -244,7 +244,7 @@ async def request_(
 ) -> model.Answer:
     """Ask a user whether a tool call may run. The hooks of agents do this, and then call `approval.wait`.
 
-    Repeating a call in the same session returns its open question, or its unused answer. An answer to a request made
+    Repeating a call in the same session returns its open request, or its unused answer. An answer to a request made
     through the API covers only such requests, never a call that the guard asks about.
     """
     call = ToolCall(request.tool, request.params, cwd=request.cwd or "/")
@@ -280,7 +280,7 @@ async def request_(
 async def wait(
     request: model.WaitForAnswer, context: Context, questions: QuestionStore, waits: EventWaits
 ) -> model.Answer:
-    """Wait for the answer to a question of this session. The state is still `open` if there is none in time.
+    """Wait for the answer to this session's approval request. The state is still `open` if there is none in time.
 
     The answer covers one call that waits for it. If none does, it covers the next equal call.
     """
@@ -296,7 +296,7 @@ async def wait(
 
 @handler("approval.close", right="work", policy=UNLIMITED)
 async def close(request: model.CloseQuestion, context: Context, questions: QuestionStore) -> model.Answer:
-    """Remove a question of this session from the queue, because the call has ended or was answered elsewhere."""
+    """Remove this session's approval request, because the call has ended or was answered elsewhere."""
     return context.record_change(
         await questions.close(context.origin(), request.id, request.reason, in_dialog=request.in_dialog)
     )
@@ -409,7 +409,7 @@ EXAMPLES = {
     "approval.list": CommandDocs(
         (
             Example(
-                "one question",
+                "one request",
                 {},
                 {
                     "questions": [

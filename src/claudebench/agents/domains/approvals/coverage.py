@@ -108,7 +108,7 @@ def describe_call(call: ToolCall) -> str:
         text = _escape_controls(_describe(call))
         if len(text) <= CALL_MAX:
             return text
-    raise LimitReached(f"a question shows at most {CALL_MAX} characters; split the call", reason="call")
+    raise LimitReached(f"a request shows at most {CALL_MAX} characters; split the call", reason="call")
 
 
 def _describe(call: ToolCall) -> str:

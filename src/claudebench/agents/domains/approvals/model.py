@@ -16,7 +16,7 @@ QuestionState = Literal["open", "allowed", "denied", "closed"]
 Verdict = Literal["allow", "deny"]
 Scope = Literal["once", "session", "always"]
 QuestionId = Annotated[
-    str, Meta(pattern=r"^q-[1-9][0-9]{0,13}$(?!\n)", extra={"form": "q-7"}, description="Id of the question")
+    str, Meta(pattern=r"^q-[1-9][0-9]{0,13}$(?!\n)", extra={"form": "q-7"}, description="Id of the request")
 ]
 AnswerId = Annotated[
     str, Meta(pattern=r"^a-[1-9][0-9]{0,13}$(?!\n)", extra={"form": "a-3"}, description="Id of the remembered answer")
@@ -88,8 +88,8 @@ class Answer(msgspec.Struct, rename="camel", omit_defaults=True):
 
     id: str
     state: QuestionState
-    reason: Annotated[str, Meta(description="What the user wrote, or why the question was closed")]
-    age_ms: Annotated[int, Meta(description="How long an open question has waited")]
+    reason: Annotated[str, Meta(description="What the user wrote, or why the request was closed")]
+    age_ms: Annotated[int, Meta(description="How long an open request has waited")]
     in_dialog: Annotated[bool, Meta(description="From `approval.close`: it was answered in the agent's dialog")] = False
 
 

@@ -117,7 +117,7 @@ EVENTS = (
     ),
     EventType("hook.config_blocked", "changed settings would have removed the hooks of a session", ConfigBlocked),
     EventType("hook.tool_used", "a tool call ended", ToolUsed),
-    EventType("hook.dialog_allowed", "the call of a question ran after an answer in the agent's dialog", ToolUsed),
+    EventType("hook.dialog_allowed", "a call ran after an answer in the agent's dialog", ToolUsed),
     EventType("hook.received", "an agent sent an event that has no command of its own", EventReceived),
     EventType("hook.prompted", "an agent received a prompt", PromptSubmitted),
 )
@@ -176,7 +176,7 @@ async def permission_request(  # noqa: PLR0917 - the services
     reports: HookReports,
     worktrees: SessionWorktrees,
 ) -> requests.PermissionAnswer:
-    """Request the user's approval in the question queue, while or before the agent shows its own dialog."""
+    """Request the user's approval in the approval queue, while or before the agent shows its own dialog."""
     dialog = AgentDialog(request.dialog, request.wait_ms, request.worker_task is not None)
     # Note the dialog, so that file changes made while it is open are not attributed to the call.
     for waiting in snapshots.list_open(context.workspace, name_author(request, context)):

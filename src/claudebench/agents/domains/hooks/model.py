@@ -71,7 +71,7 @@ class PermissionRequest(CallRequest):
     ] = "open"
     is_headless: Annotated[
         bool,
-        Meta(description="Whether a script runs the agent; without `workerTask`, only questions of the guard wait"),
+        Meta(description="Whether a script runs the agent; without `workerTask`, only the guard's requests wait"),
     ] = False
 
 

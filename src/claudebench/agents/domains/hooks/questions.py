@@ -231,7 +231,7 @@ class CallQuestions:
             return f"The user denied this call: {answer.reason or DENIED}"
         because = f"{(asked.reason or '').rstrip('.')}."
         if answer.state == "closed":
-            return f"{because} The question about it was closed: {answer.reason}. Repeat the call to ask again."
+            return f"{because} The approval request was closed: {answer.reason}. Repeat the call to ask again."
         seconds = answer.age_ms // 1000
         waited = f" in {format_wait(seconds)}" if seconds else ""
         can_wait = dialog.wait_ms and answer.age_ms < self._wait_max_ms(dialog._replace(kind="none"))
@@ -239,7 +239,7 @@ class CallQuestions:
             return f"{because} The user has not approved this call{waited}. {UNATTENDED}"
         advice = "To keep waiting, repeat exactly this call now." if can_wait else LATER
         return (
-            f"{because} The user has not approved this call{waited} (question {answer.id}). {advice} The user can "
+            f"{because} The user has not approved this call{waited} (request {answer.id}). {advice} The user can "
             f"type: claudebench approval allow {answer.id}"
         )
 

@@ -43,7 +43,7 @@ WHAT_FOLLOWS: dict[Outcome, str] = {
     "failed": "the task is marked as failed, and the user reads your summary",
     "given_back": "the task returns to the list, with your summary for the next agent",
     "question": "the task waits for the user, and continues with the answer",
-    "split": "other agents get the parts, and build on the files as you leave them",
+    "split": "other agents get the subtasks, and build on the files as you leave them",
 }
 REQUESTS = {
     "idle": ASK_FOR_REPORT,

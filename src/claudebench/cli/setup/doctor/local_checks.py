@@ -221,7 +221,7 @@ def check_notices(installation: Installation) -> Finding:
     program = "osascript" if sys.platform == "darwin" else "notify-send"
     if not shutil.which(program):
         return warning(f"{program} is missing", "install libnotify, such as: apt install libnotify-bin")
-    return ok("shown when a question of an agent has waited for 20 s")
+    return ok("shown when an agent has waited for you for 20 s")
 
 
 def check_bubblewrap() -> Finding:

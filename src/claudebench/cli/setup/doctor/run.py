@@ -40,7 +40,7 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("disk", local.check_disk, f"below {MARGIN_BYTES // local.MB} MB of free space the server rejects writes"),
     ("sizes", local.check_sizes, "the data directory must not fill the disk"),
     ("port", local.check_port, "the server listens on it"),
-    ("notices", local.check_notices, "agents wait for you while you look elsewhere"),
+    ("notify", local.check_notices, "agents wait for you while you look elsewhere"),
     ("server", server.check_server, "agents and the command line connect to it"),
     ("halts", server.check_halts, "every tool call of a halted agent is denied"),
     ("tasks", server.check_tasks, "tasks that nobody can take wait forever"),

@@ -181,7 +181,7 @@ class LostWork:
             elif request := _to_request(change):
                 self.tasks[id_] = LostTask(id_, request.text, before, self.new_ids.get(id_, "lost"), problem="")
                 if (request.parent_id, "split") in steps:
-                    self.tasks[id_].problem = f"it is a part of {request.parent_id}, whose split was lost, too"
+                    self.tasks[id_].problem = f"it is a subtask of {request.parent_id}, whose split was lost, too"
                 elif before not in ENDED and id_ not in self.new_ids:
                     self.requests[id_] = request
 

@@ -132,7 +132,7 @@ class TaskCreateRequest(TaskRequest):
         ChosenAgent | None,
         Meta(description="Agent that must do the task, and its model, such as codex or claude:haiku"),
     ] = None
-    parent_id: Annotated[TaskId | None, Meta(description="Task that this one is a part of")] = None
+    parent_id: Annotated[TaskId | None, Meta(description="Task that this one is a subtask of")] = None
     retry_delay_ms: Annotated[
         RetryDelay | None,
         Meta(
@@ -189,7 +189,7 @@ def check_parts(parts: list[NewTask]) -> list[NewTask]:
     # An outside task could itself wait for the task that is split, which would be a cycle.
     waits_for_outside_task = any(reference[0] != "#" for part in parts for reference in part.after)
     if waits_for_outside_task or not PARTS_MIN <= len(parts) <= PARTS_MAX:
-        message = f"send {PARTS_MIN} to {PARTS_MAX} `parts`, whose `after` names only other parts, such as #1"
+        message = f"send {PARTS_MIN} to {PARTS_MAX} `parts`, whose `after` names only other subtasks, such as #1"
         raise InvalidParams(message, errors=[{"path": "parts", "message": message}])
     return parts
 
@@ -307,7 +307,7 @@ class TaskListRequest(TaskRequest):
     ] = None
     label: Annotated[Label | None, Meta(description="Only tasks with this label")] = None
     type: Annotated[TaskType | None, Meta(description="Only tasks with this type")] = None
-    parent_id: Annotated[TaskId | None, Meta(description="Only parts of this task")] = None
+    parent_id: Annotated[TaskId | None, Meta(description="Only subtasks of this task")] = None
     order_by: Annotated[Literal["createdAt", "updatedAt", "priority"], Meta(description="Sort key")] = "createdAt"
     order: Annotated[Literal["asc", "desc"], Meta(description="Sort order")] = "desc"
     limit: Annotated[int, Meta(ge=1, le=1000, description="Maximum number of tasks")] = 100
@@ -467,7 +467,7 @@ NO_READER = {
     "landed": "The change of {0} has landed, so no agent will read this. "
     'To have it revised: claudebench review reject {0} "REASON"',
     "completed": "{0} is completed, so no agent will read this. Create a new task for it.",
-    "split": "{0} was split, so no agent will read this. Comment on its parts instead.",
+    "split": "{0} was split, so no agent will read this. Comment on its subtasks instead.",
     "stopped": "{0} has ended, so no agent will read this unless you retry it: claudebench task retry {0}",
 }
 OUTLOOKS = NO_READER | {
@@ -519,10 +519,7 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     agent: Annotated[str, Meta(description="The chosen agent; `metadata.agent` ran last")] | UnsetType = UNSET
     parent_id: str | UnsetType = UNSET
     children: (
-        Annotated[
-            list[str], Meta(description="Ids of up to 100 tasks that are parts of this one, in replies of task.get")
-        ]
-        | UnsetType
+        Annotated[list[str], Meta(description="Ids of up to 100 subtasks, in replies of task.get")] | UnsetType
     ) = UNSET
     needed_by: (
         Annotated[list[str], Meta(description="Ids of up to 100 tasks that wait for this one, in replies of task.get")]
@@ -545,7 +542,7 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     )
     question: TaskQuestion | UnsetType = UNSET
     is_split: (
-        Annotated[bool, Meta(description="Whether its parts do its work; unknown in the SQL record")] | UnsetType
+        Annotated[bool, Meta(description="Whether its subtasks do its work; unknown in the SQL record")] | UnsetType
     ) = UNSET
     result: Raw | UnsetType = UNSET
     error: Raw | UnsetType = UNSET

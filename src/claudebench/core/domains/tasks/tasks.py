@@ -167,7 +167,7 @@ async def renew(request: model.TaskRenewRequest, context: Context, tasks: TaskSt
 async def complete(request: model.TaskCompleteRequest, context: Context, tasks: TaskStore) -> model.TaskFinishResult:
     """Complete a task. Repeating the call returns the same reply.
 
-    If the parts of a split task have waited for its revised change, the task is instead released to wait for them.
+    If a split task's subtasks have waited for its revised change, the task is instead released to wait for them.
     """
     origin = context.origin(request.instance_id or "")
     return context.record_change(await tasks.complete(origin, request.number, request.fence, bytes(request.result)))

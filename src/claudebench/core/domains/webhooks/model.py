@@ -44,10 +44,10 @@ class WebhookAddRequest(WebhookRequest):
         Meta(max_length=EVENTS_MAX, description="Event types to send, such as task.completed, task.* or *"),
     ] = []
     format: Annotated[
-        NoticeFormat | None, Meta(description="Send notices about the questions of all workspaces, instead of events")
+        NoticeFormat | None, Meta(description="Notify when an agent of any workspace waits, instead of sending events")
     ] = None
     member: Annotated[
-        str, Meta(max_length=64, description="Only notices about the agents of this member, or owner")
+        str, Meta(max_length=64, description="Only notifications about the agents of this member, or owner")
     ] = ""
     description: Annotated[str, Meta(max_length=200, description="Purpose of the webhook")] = ""
     retries: Annotated[

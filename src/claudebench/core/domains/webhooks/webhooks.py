@@ -98,7 +98,7 @@ EVENTS = (
     EventType("webhook.rotated", "the signing secret of a webhook was replaced", WebhookRotated),
     EventType("webhook.disabled", "a webhook was disabled, because its receiver returned 410 Gone", WebhookDisabled),
     EventType("webhook.removed", "a webhook was removed with its dead letters", WebhookRemoved),
-    EventType(model.NOTICE, "questions have waited for 20 s, so a webhook sends a notice", WebhookNoticeCreated),
+    EventType(model.NOTICE, "agents have waited for 20 s, so a webhook sends a notification", WebhookNoticeCreated),
 )
 
 
@@ -196,7 +196,7 @@ async def add(  # noqa: PLR0917 - the services of a handler
     log: EventLog,
     members: Members,
 ) -> model.WebhookAddResult:
-    """Send new events or notices to a URL. The reply contains the signing secret, which is not shown again."""
+    """Send new events or notifications to a URL. The reply contains the signing secret, which is not shown again."""
     wants_events = request.events and not request.format and not request.member
     wants_notices = request.format and not request.events
     if not wants_events and not wants_notices:
@@ -316,7 +316,7 @@ async def rotate(
 async def test(
     request: model.WebhookIdRequest, context: Context, webhooks: WebhookStore, sender: WebhookSender
 ) -> model.WebhookTestResult:
-    """Send a signed `webhook.ping` or a sample notice immediately, and return the status of the response."""
+    """Send a signed `webhook.ping` or a sample notification immediately, and return the status of the response."""
     webhook = await _find_webhook(request.id, context, webhooks)
     started_s = monotonic()
     result = model.WebhookTestResult(delivered=False, took_ms=0)

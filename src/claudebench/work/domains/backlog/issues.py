@@ -87,7 +87,7 @@ class IssueWithdrawRequest(TaskRequest):
     state: Annotated[Literal["closed", "unlabelled", "deleted"], Meta(description="What has happened to the issue")]
     updated_at: Annotated[ForgeTime | None, Meta(description=LATE_WRITER)] = None
     cancels: Annotated[
-        Literal["nothing", "uncompleted", "all"], Meta(description="Which of the task and its parts are cancelled")
+        Literal["nothing", "uncompleted", "all"], Meta(description="Which of the task and its subtasks are cancelled")
     ] = "uncompleted"
 
 
@@ -97,7 +97,7 @@ class IssueApproveRequest(TaskRequest):
 
 
 class IssueListRequest(TaskRequest):
-    task_ids: Annotated[list[TaskId], Meta(max_length=PAGE_MAX, description="Tasks or their parts")] = msgspec.field(
+    task_ids: Annotated[list[TaskId], Meta(max_length=PAGE_MAX, description="Tasks or subtasks")] = msgspec.field(
         default_factory=list
     )
     repository: Annotated[Repository | None, Meta(description="Instead: this repository's open issues")] = None
@@ -247,7 +247,7 @@ async def import_(request: IssueImportRequest, context: Context, issues: IssueSt
 
 @handler("issue.withdraw", right="person", idempotent=True)
 async def withdraw(request: IssueWithdrawRequest, context: Context, issues: IssueStore) -> IssueUpdate:
-    """Record that an issue is no longer wanted, and cancel its task and the task's parts."""
+    """Record that an issue is no longer wanted, and cancel its task and the task's subtasks."""
     return context.record_change(await issues.withdraw(context.origin(), request))
 
 

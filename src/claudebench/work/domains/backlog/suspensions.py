@@ -64,8 +64,8 @@ class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
 
 
 class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
-    parts: Annotated[list[model.NewTask], Meta(description="The parts, in order")]
-    sandboxed: Annotated[bool, Meta(description="Whether the parts also require the role `sandbox`")] = False
+    parts: Annotated[list[model.NewTask], Meta(description="The subtasks, in order")]
+    sandboxed: Annotated[bool, Meta(description="Whether the subtasks also require the role `sandbox`")] = False
 
 
 class RelayAnswerRequest(model.TaskRequest):
@@ -127,9 +127,9 @@ async def answer_task(
 
 @handler("task.split", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt.
+    """Create 2 to 20 subtasks of a task, and release it until they are completed. This uses no attempt.
 
-    The parts have the type, roles, priority and limits of the task. They can be split, but their parts cannot.
+    They have the task's type, roles, priority and limits. They can be split, but their subtasks cannot.
     They belong to the task's user. If another user's worker splits the task, they belong to that user instead, because
     text that one user wrote must not run on another user's machine.
     """
@@ -167,7 +167,7 @@ EXAMPLES = {
         errors=(NotFound, Conflict, Stale),
     ),
     "task.split": CommandDocs(
-        (Example("two parts", _PARTS, _READY | {"waitsFor": 2, "isSplit": True}, given=CLAIMED),),
+        (Example("two subtasks", _PARTS, _READY | {"waitsFor": 2, "isSplit": True}, given=CLAIMED),),
         errors=(NotFound, Stale, LimitReached),
     ),
 }

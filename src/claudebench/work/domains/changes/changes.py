@@ -38,10 +38,10 @@ EVENTS = (
     EventType("change.working", "an agent began to write a revision of a change", ChangeTransition),
     EventType("change.queued", "a revision entered the merge queue", ChangeTransition),
     EventType("change.checking", "the check of a revision began", ChangeTransition),
-    EventType("change.conflict", "a revision did not apply to its series", ChangeTransition),
+    EventType("change.conflict", "a revision did not apply to its branch", ChangeTransition),
     EventType("change.check_failed", "a revision failed the check, or the remote refused it", ChangeTransition),
     EventType("change.allowed", "the user allowed the findings that had stopped a change", ChangeTransition),
-    EventType("change.landed", "a revision entered its series", ChangeTransition),
+    EventType("change.landed", "a revision entered its branch", ChangeTransition),
     EventType(
         "change.refreshed", "a landed revision's stored diff was replaced with a different one", ChangeTransition
     ),
@@ -56,11 +56,11 @@ EVENTS = (
     EventType("change.merge_failed", "a requested merge did not happen", ChangeTransition),
     EventType("change.merged_locally", "a revision reached a local target, and is not pushed yet", ChangeTransition),
     EventType("change.rejected", "the user requested another revision of a change", ChangeTransition),
-    EventType("change.evicted", "a change left its series, and its task was reopened", ChangeTransition),
+    EventType("change.evicted", "a change left its branch, and its task was reopened", ChangeTransition),
     EventType(
         "change.probably_merged", "the target gained what seems to be an edited copy of a change", ChangeTransition
     ),
-    EventType("change.set_aside", "a change left its series, and waits for the user", ChangeTransition),
+    EventType("change.set_aside", "a change left its branch, and waits for the user", ChangeTransition),
     EventType("change.dropped", "the user dropped a change", ChangeTransition),
     EventType("change.merged", "a revision reached the target", ChangeTransition),
 )

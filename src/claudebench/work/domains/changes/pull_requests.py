@@ -148,7 +148,7 @@ class PullRequestTransition(EventPayload):
 
 
 EVENTS = (
-    EventType("pull_request.assigned", "a task got a series for a pull request", PullRequestTransition),
+    EventType("pull_request.assigned", "a task got a branch for a pull request", PullRequestTransition),
     EventType("pull_request.opened", "a pull request was opened", PullRequestTransition),
     EventType("pull_request.updated", "its head, CI, approval or reason for waiting changed", PullRequestTransition),
     EventType("pull_request.returned", "failed CI, a review or a conflict reopened its task", PullRequestTransition),

@@ -76,7 +76,7 @@ class RunNotices:
 
 @handler("change.end_run", right="work")
 async def end_run(request: ChangeEndRunRequest, context: Context, notices: RunNotices) -> ChangeEndRunResult:
-    """Notify the caller's user that a worker has run out of tasks. Workers that end together cause one notice."""
+    """Notify the caller's user that a worker has run out of tasks. Workers that end together notify only once."""
     return context.record_change(await notices.add(context.origin(), request, context.identity.member))
 
 

@@ -33,7 +33,7 @@ OWN_SERVER = (
 class NetworkChoice:
     """The questions about the network during one start of `claudebench work`.
 
-    `lists_hosts` means that the strict list has yet to be made. Each trial then begins with an empty cache.
+    `lists_hosts` means that the allowlist has yet to be made. Each trial then begins with an empty cache.
     """
 
     def __init__(self, repository: Repository, dialogue: ProjectDialogue, *, takes_issues: bool) -> None:
@@ -92,7 +92,7 @@ class NetworkChoice:
             )
 
     def save_strict_list(self, reached: Sequence[str]) -> None:
-        """Put the strict list in force, once the user has confirmed the hosts that a trial has reached.
+        """Put the allowlist in force, once the user has confirmed the hosts that a trial has reached.
 
         Raises:
             SettingsError: they are not confirmed.

@@ -125,6 +125,6 @@ class SandboxDiagnosis:
 
 
 def _identify_trial(project: Project) -> str:
-    """Return what a pass proves. Commands that pass with every public host can still fail under the strict list."""
+    """Return what a pass proves. Commands that pass with every public host can still fail under the allowlist."""
     is_strict = project.sandbox_network is SandboxNetwork.LISTED
     return ascii((ProjectCommands.of(project).digest, SANDBOX_RULES, is_strict))

@@ -186,7 +186,7 @@ async def test_public_hosts_are_open(lab: NetworkLab) -> None:
 
 
 async def test_strict_list(lab: NetworkLab) -> None:
-    """Under the strict list only an entry's port is open, and no other name is even looked up."""
+    """Under the allowlist only an entry's port is open, and no other name is even looked up."""
     port = lab.service.port
     allow_hosts(lab.shop, [f"docs.example.com:{port}"])
     targets = (

@@ -11,10 +11,10 @@ local OPEN_MAX = 1000 -- open questions
 local old_state, closed_because, asker, session, call, member =
   unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'actor', 'session', 'call', 'member'))
 if not old_state then
-  return refuse(NOT_FOUND, 'there is no question ' .. id .. '; list them with: claudebench approval list')
+  return refuse(NOT_FOUND, 'there is no approval request ' .. id .. '; list them with: claudebench approval list')
 end
 if not is_for_caller(member) then
-  return refuse(UNAUTHORIZED, id .. ' is a question for ' .. (member or 'the owner') .. ', or for an operator')
+  return refuse(UNAUTHORIZED, id .. ' is a request for ' .. (member or 'the owner') .. ', or for an operator')
 end
 if old_state == 'closed' then return refuse(CONFLICT, id .. ' needs no answer any more: ' .. closed_because) end
 if old_state ~= 'open' then return refuse(CONFLICT, id .. ' was already ' .. old_state) end

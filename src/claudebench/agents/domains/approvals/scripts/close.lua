@@ -8,7 +8,7 @@
 local state, former_reason, asker, session, call_hash, member, was_in_dialog =
   unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'actor', 'session', 'callHash', 'member', 'inDialog'))
 if not state or session ~= session_of(actor) or not is_for_caller(member) then
-  return refuse(NOT_FOUND, 'this session has no question ' .. id)
+  return refuse(NOT_FOUND, 'this session has no approval request ' .. id)
 end
 if state ~= 'open' then return {'', id, state, former_reason, 0, was_in_dialog and 1 or 0} end
 redis.call('HDEL', k_asked(session), call_hash)

@@ -8,9 +8,9 @@
 local state, reason, session, call_hash, member =
   unpack(redis.call('HMGET', k_question(id), 'state', 'reason', 'session', 'callHash', 'member'))
 if not state then
-  return refuse(NOT_FOUND, 'there is no question ' .. id .. ' any more; repeat the call to ask again')
+  return refuse(NOT_FOUND, 'there is no approval request ' .. id .. ' any more; repeat the call to ask again')
 end
-if not is_for_caller(member) then return refuse(UNAUTHORIZED, id .. ' is a question of another user') end
+if not is_for_caller(member) then return refuse(UNAUTHORIZED, id .. ' is a request of another user') end
 if state == 'open' then return {id, 'open', '', math.max(now_ms - redis.call('ZSCORE', k_questions, id), 0)} end
 if session == session_of(actor) then use_answer(id, session, call_hash) end
 return {id, state, reason, 0}

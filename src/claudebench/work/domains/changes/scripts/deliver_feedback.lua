@@ -58,7 +58,7 @@ local function has_changed_nothing(t)
 end
 
 local p = find_pull_request(series_name)
-if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this series') end
+if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this branch') end
 local refusal = refuse_pull_writer(p)
 if refusal then return refusal end
 local feedback = cmsgpack.unpack(packed_feedback)

@@ -8,7 +8,7 @@
 local IS_FINAL = {merged = true, closed = true}
 
 local p = find_pull_request(series_name)
-if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this series') end
+if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this branch') end
 local refusal = refuse_pull_writer(p)
 if refusal then return refusal end
 local seen = cmsgpack.unpack(packed_seen)
@@ -19,7 +19,7 @@ if tonumber(version) ~= p.version or IS_FINAL[p.state] then
   return refuse(STALE, 'the record of the pull request has changed; read it again', 'current', p.version)
 end
 if p.state == 'open' and (seen.state == 'unopened' or seen.number ~= p.number) then
-  return refuse(CONFLICT, 'the series already has the pull request ' .. p.url)
+  return refuse(CONFLICT, 'the branch already has the pull request ' .. p.url)
 end
 
 local verb = seen.state == 'open' and 'opened' or seen.state

@@ -16,7 +16,7 @@ local function refuse_takeover(t, c)
   end
   local has_own_work = c and (c.landed_revision > 0 or c.rejections > 0)
   if t.options.split_epoch and not has_own_work then
-    return refuse(CONFLICT, 'the task is split; take over one of its parts')
+    return refuse(CONFLICT, 'the task is split; take over one of its subtasks')
   end
   if t.status == 'completed' and not c then
     return refuse(CONFLICT, 'the task is completed; to reopen it: claudebench task retry t-' .. t.n)

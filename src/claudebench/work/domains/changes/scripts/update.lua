@@ -46,7 +46,7 @@ end
 local function refuse_other_series(series_name, c, p)
   if p and p.series == series_name then return nil end
   if is_pull_series(series_name) then
-    return refuse(CONFLICT, 'the pull request of this series has ended, or belongs to another task')
+    return refuse(CONFLICT, 'the pull request of this branch has ended, or belongs to another task')
   end
   local has_landed_there = c.series == series_name and is_in_series(c)
   if p and not has_landed_there then

@@ -95,7 +95,7 @@ class NetworkLog:
             self._listeners.remove(listener)
 
     def add_reached(self, destination: Destination) -> None:
-        """Record a connection that the strict list would have refused."""
+        """Record a connection that the allowlist would have refused."""
         if str(destination) not in self.reached and len(self.reached) < ENTRIES_MAX:
             self.reached.append(str(destination))
 

@@ -26,17 +26,17 @@ end
 -- Returns an error unless the caller may write a series.
 local function refuse_series(s)
   if exceeds_series_max(s) and not find_unused_series() then
-    return refuse(LIMIT, 'too many series have open changes; merge or drop some',
+    return refuse(LIMIT, 'too many branches have open changes; merge or drop some',
       'reason', 'series', 'limit', SERIES_MAX)
   end
-  if not is_shared(s.name) then return refuse_other(s.member, 'the series') end
+  if not is_shared(s.name) then return refuse_other(s.member, 'the landing branch') end
 end
 
 -- Returns an error unless `term` is the latest rebuild's term. Below the floor, the store may have lost a later term.
 local function refuse_term(s, term)
   local floor = tonumber(redis.call('HGET', k_meta, 'floor') or 0)
   if tonumber(term) == s.term and s.term >= floor then return nil end
-  return refuse(STALE, 'another rebuild of the series has begun; begin again', 'current', s.term)
+  return refuse(STALE, 'another rebuild of the branch has begun; begin again', 'current', s.term)
 end
 
 -- Saves a series. Call refuse_series first.
