@@ -13,6 +13,7 @@ import secrets
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
+from claudebench.cli.caller import worktree_prefix
 from claudebench.work.presets.unattended import AgentProgram
 from claudebench.work.programs.program import Program
 
@@ -57,7 +58,9 @@ class ScriptedClaude(AgentProgram):
 if __name__ == "__main__":
     if "PYTEST_AS_CLAUDE" in os.environ:
         patch("claudebench.cli.commands.worker.wrap_command", ScriptedClaude).start()
-        patch("claudebench.cli.commands.worker.require_guard", return_value=False).start()
+        patch("claudebench.cli.commands.worker.require_guard").start()
+        # The script has no hooks, so it can work for the test's workspace, as any other program can.
+        patch("claudebench.cli.commands.worker.worktree_prefix", lambda name, _: worktree_prefix(name, ())).start()
     else:
         patch("claudebench.cli.commands.worker.wrap_command", ConversingProgram).start()
     for name, value in json.loads(os.environ["PYTEST_CONSTANTS"]).items():
