@@ -145,6 +145,23 @@ async def test_a_scratch_file_needs_no_approval(agent: str, option: str, user: U
     assert not files[0].exists()
 
 
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_an_agents_shell_has_the_users_path(agent: str, user: User) -> None:
+    """A tool in the user's own folder is found, although /etc/profile resets PATH in a login shell."""
+    scratch_repository(user.repository, {"a": ""})
+    tools = user.home / ".local/bin"
+    write_files(tools, {"own-tool": "#!/bin/sh\necho found\n"})
+    (tools / "own-tool").chmod(0o755)
+    await user.claudebench("task", "create", "Use the tool")
+
+    with ScriptedApi([shell(agent, "own-tool > result"), *report(agent, commitMessage="Use the tool")]) as api:
+        path = f"{tools}:{user.preset_environment(agent, api)['PATH']}"
+        async with user.start_preset(agent, api, "--sandbox", "--check", "", PATH=path) as worker:
+            await worker.process.communicate()
+
+    assert git(user.repository, "show", f"{LANDED}:result") == "found"
+
+
 @pytest.mark.parametrize("option", ["--sandbox", "--no-sandbox"])
 async def test_claude_code_keeps_the_settings_of_the_checkout(option: str, user: User) -> None:
     """The user's local permission rules hold in a worktree, and without the sandbox it also has its memory."""

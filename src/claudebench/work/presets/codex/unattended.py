@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 SANDBOX = "--sandbox=workspace-write --config=sandbox_workspace_write.network_access=true"
 UNCONFINED = "danger-full-access"
+# A login shell resets PATH in /etc/profile, and a sandbox lacks the user's profile, which would extend it again.
+NO_LOGIN_SHELL = "--config=allow_login_shell=false"
 TAIL_BYTES = 65_536
 MENTIONS_MAX = 500
 USED_UP = 100  # percent
@@ -76,7 +78,7 @@ class CodexPreset(Preset):
         resume = ["resume", "--", assignment.conversation] if assignment.conversation else []
         if assignment.sandbox:  # Codex's own would refuse the private home and the paths in `sandbox_write`
             command = [word for word in command if not word.startswith(("--sandbox=", "--add-dir="))]
-            command.append(f"--sandbox={UNCONFINED}")
+            command += [f"--sandbox={UNCONFINED}", NO_LOGIN_SHELL]
         command = [*command, *_overrides(assignment.prompt), *resume, "-"]
         return super().launch(command, assignment._replace(conversation=""))
 
