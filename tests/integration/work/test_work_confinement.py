@@ -83,6 +83,17 @@ async def test_an_agent_that_derives_the_check_waits_for_no_approval(asking: Raw
     assert not (await asking.call("approval.list"))["questions"]
 
 
+async def test_an_unattended_agent_rewrites_a_line_that_the_guard_cannot_read(asking: RawClient) -> None:
+    """The line is denied at once with that advice, and no user is asked."""
+    call = {"tool": "Bash", "params": {"command": "d=$(cat where); $d/bin/pip install uv"}}
+    cwd = "/srv/shop.worktrees/t-1"
+    reply = await asking.call("hook.pre_tool", sessionId="agent", workerTask="t-1", cwd=cwd, canAsk=False, **call)
+
+    assert reply["decision"] == "deny"
+    assert reply["reason"].endswith("Use plain commands and literal names.")
+    assert not (await asking.call("approval.list"))["questions"]
+
+
 async def test_an_issues_agent_cannot_fetch_the_issue(shared: Server, asking: RawClient) -> None:
     """The agent of a task that the user has typed can, because it has no other source."""
     issue = {"repository": "github.com/ada/shop", "number": 3, "url": "https://github.com/ada/shop/issues/3"}

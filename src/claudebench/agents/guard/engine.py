@@ -45,6 +45,7 @@ from claudebench.agents.guard.model import (
     SEVERITIES,
     START_RUN,
     STRICTNESS,
+    UNCERTAIN,
     Decision,
     FailMode,
     SharedEffects,
@@ -76,7 +77,6 @@ SCRIPT_QUESTIONS_MAX = 20  # commands of scripts that a question lists
 QUOTED_COMMAND_MAX = 120  # characters
 # The rules about discarding uncommitted work, with their built-in actions.
 DISCARD_RULES = {"unsaved-work": "warn", "unsaved-files": "warn", "unsaved-everything": "ask"}
-UNCERTAIN = "unsure"  # the rule id reported when the parser cannot determine what a line runs
 UNCHECKED = "unchecked"  # the rule id reported in strict mode for code that the guard cannot check
 LONG = "this line is too large to check completely. Split it, and write long text with a tool for files."
 NOT_REMOVED = "this uses a wrapper such as sudo, which the guard cannot remove here. Write the command without it."

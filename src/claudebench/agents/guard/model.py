@@ -19,6 +19,7 @@ Mode = Literal["standard", "strict", "watch"]
 """`strict` asks about commands that the guard cannot check. `watch` records decisions but does not enforce them."""
 
 CONFINED = "own-worktree"  # the rule id of calls that would leave a `TaskWorktree`
+UNCERTAIN = "unsure"  # the rule id reported when the parser cannot determine what a line runs
 START_RUN = "start-run"
 PASS_ANSWER = "pass-answer"  # noqa: S105 - a rule id
 DELEGATIONS = (START_RUN, PASS_ANSWER)  # the rule ids of calls that act for the user

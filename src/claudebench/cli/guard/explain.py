@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, TypedDict, cast
 import click
 
 from claudebench.agents.guard.corpus import parse_corpus
-from claudebench.agents.guard.engine import UNCERTAIN, UNCHECKED, Guard
+from claudebench.agents.guard.engine import UNCHECKED, Guard
 from claudebench.agents.guard.facts.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
-from claudebench.agents.guard.model import SEVERITIES, STRICTNESS, ToolCall
+from claudebench.agents.guard.model import SEVERITIES, STRICTNESS, UNCERTAIN, ToolCall
 from claudebench.agents.guard.rules.match_reason import find_outer_command
 from claudebench.agents.guard.rules.rule_loader import read_rule_text
 from claudebench.base.secrets.redaction import find_hidden_secrets, hide_secrets, mask_json, masked, masked_words

@@ -22,7 +22,16 @@ from claudebench.agents.domains.hooks.saving import CallSaving
 from claudebench.agents.domains.leases.model import NOT_CHECKED
 from claudebench.agents.guard.call_summary import describe_call, is_slow_to_summarise, summarise_call
 from claudebench.agents.guard.facts.tools import kind_of
-from claudebench.agents.guard.model import ALLOW, CONFINED, DELEGATIONS, PASS_ANSWER, STRICTNESS, Decision, ToolCall
+from claudebench.agents.guard.model import (
+    ALLOW,
+    CONFINED,
+    DELEGATIONS,
+    PASS_ANSWER,
+    STRICTNESS,
+    UNCERTAIN,
+    Decision,
+    ToolCall,
+)
 from claudebench.base.secrets.redaction import masked
 from claudebench.core.domains.tasks.model import task_number
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
@@ -199,6 +208,10 @@ class PreToolSteps:
     async def ask_user(self) -> None:
         """Put an `ask` into the approval queue, and wait for the user's answer or a halt."""
         if self.decision.decision != "ask":
+            return
+        if self.decision.rule_id == UNCERTAIN and self.request.worker_task:
+            # The reason asks for a plainer line, which the agent can write sooner than an absent user answers.
+            self.decision = msgspec.structs.replace(self.decision, decision="deny")
             return
         if self.call.worktree and self.call.worktree.is_scratch:
             reason = f"{self.decision.reason} {NO_APPROVAL}"
