@@ -21,7 +21,7 @@ from claudebench.client.records.pull_request import is_pull_series
 from claudebench.client.typed_calls import prepare
 from claudebench.client.worker.job import AskUser, FailTask, Paused
 from claudebench.work.commit_message import read_printed_message, without_task_trailer
-from claudebench.work.git.command import OWN_IDENTITY
+from claudebench.work.git.command import OWN_IDENTITY, GitError
 from claudebench.work.git.commit_log import read_log
 from claudebench.work.model import (
     LANDED,
@@ -159,14 +159,12 @@ async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> 
     job = attempt.job
     pool = attempt.programs.pool
     recovery = RunRecovery(pool, job, attempt.emit)
-    is_interrupted = False
     while True:
         with pool.use(preferred=worktree.state.agent, chosen=job.task.agent or "") as program:
-            ending = await _run_program(attempt, worktree, program, is_interrupted=is_interrupted)
+            ending = await _run_program(attempt, worktree, program)
             if ending is None:
                 continue
             needs_another_run = recovery.record(program, ending)
-        is_interrupted |= ending.activity.has_answered
         may_provoke_outages = ending.failure_kind in OUTAGES and not needs_another_run and not ending.report.outcome
         if may_provoke_outages or ending.failure_kind is FailureKind.CONVERSATION_UNUSABLE:
             await _abandon_conversation(attempt, worktree, program, ending)
@@ -194,15 +192,10 @@ async def _leave_comment(attempt: CodingAttempt, program: Program, text: str) ->
     )
 
 
-async def _run_program(
-    attempt: CodingAttempt, worktree: Worktree, program: Program, *, is_interrupted: bool
-) -> Ending | None:
-    """Run a program once in the worktree, and return how it ended, or None if it was paused before it started.
-
-    `is_interrupted` means that an earlier run of this round has begun the work.
-    """
+async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Program) -> Ending | None:
+    """Run a program once in the worktree, and return how it ended, or None if it was paused before it started."""
     previous = copy(worktree.state)
-    assignment = await _write_assignment(attempt, worktree, program, is_interrupted=is_interrupted)
+    assignment = await _write_assignment(attempt, worktree, program)
     await _begin_run(attempt, worktree, program, assignment.conversation)
     environment = worktree.environment
     if attempt.repository.checker.is_exclusive:
@@ -238,9 +231,7 @@ async def _run_program(
     return ending
 
 
-async def _write_assignment(
-    attempt: CodingAttempt, worktree: Worktree, program: Program, *, is_interrupted: bool
-) -> Assignment:
+async def _write_assignment(attempt: CodingAttempt, worktree: Worktree, program: Program) -> Assignment:
     """Return the prompt and the conversation of a run, and put the files that it is lent into the worktree."""
     state = worktree.state
     briefing, task_json = await _read_task(attempt)
@@ -258,7 +249,7 @@ async def _write_assignment(
     if feedback:
         task_json["feedback"] = feedback.to_json(round_=state.failures + 1)
     images = await ImageLender(attempt, worktree.files, task).lend()
-    briefing = briefing._replace(feedback=feedback, is_interrupted=is_interrupted, images=images)
+    briefing = briefing._replace(feedback=feedback, has_work=await _has_work(worktree), images=images)
     prompt = write_prompt(briefing, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     save_conversation = partial(_save_conversation, worktree)
@@ -272,6 +263,13 @@ async def _write_assignment(
         task_json,
         temporary_folder=worktree.temporary_folder,
     )
+
+
+async def _has_work(worktree: Worktree) -> bool:
+    try:
+        return bool(await worktree.list_changed())
+    except GitError:  # for example, there are too many files to list
+        return True
 
 
 async def _begin_run(attempt: CodingAttempt, worktree: Worktree, program: Program, conversation: str) -> None:

@@ -82,7 +82,7 @@ class TaskBriefing(NamedTuple):
     dependencies: Sequence[DependencySummary] = ()
     parent: ParentSummary | None = None
     feedback: Feedback = NO_FEEDBACK
-    is_interrupted: bool = False  # an agent has begun this round, and could not finish it
+    has_work: bool = False  # the worktree differs from its base
     images: str = ""  # where the task's images are, and which are missing
 
 
@@ -127,7 +127,7 @@ def write_prompt(
     if comments:
         sections.append("\n".join(["Comments and questions on the task, oldest first:", *comments]))
     sections += [briefing.images, _describe_drop(change)]
-    if not worktree.is_new or briefing.is_interrupted or feedback or change.saved_branch:
+    if briefing.has_work:
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")
     if manifests := ", ".join(map(to_utf8, worktree.stale_manifests[:NAMES_MAX])):
         sections.append(f"The installed dependencies may be older than {manifests}. Install them before you test.")
