@@ -119,9 +119,9 @@ def _describe_ids(task_ids: list[str]) -> str:
 def import_list(client: TerminalClient, file: IO[str] | str, as_json: bool) -> None:
     """Create tasks from a Markdown list or an issue. A second run adds only new, open items.
 
-    In an item, (after: 3), (after: Add the parser) or (after: t-7) names what must be completed first. The text
-    above a list is added to each of its tasks. Checked items, and those below a heading such as Done, are left out.
-    (agent: codex) or (agent: claude:haiku) chooses who does an item.
+    In an item, (after: Add the parser), (after: t-7) or, in a numbered list, (after: 3) names what must be completed
+    first. The text above a list is added to each of its tasks. Checked items, and those below a heading such as Done,
+    are left out. (agent: codex) or (agent: claude:haiku) chooses who does an item.
     """
     if isinstance(file, str):
         from claudebench.cli.issue_import import import_from_url

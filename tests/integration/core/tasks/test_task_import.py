@@ -110,7 +110,7 @@ async def test_a_task_has_the_text_above_its_list(asking: RawClient) -> None:
     ("markdown", "message"),
     [
         ("- a\n- b (after: c)", "line 2: no item is called 'c'"),
-        ("- a\n- b (after: 1)", "line 2: no item is called '1'"),
+        ("- a\n- b (after: 1)", "line 2: no item begins with '1.'; number the list"),
         ("- a\n- b (after:)", "line 2: no item is called ''"),
         ("- add a\n- add b\n- c (after: add)", "line 3: 'add' fits lines 1 and 2"),
         ("1. a\n1. b\n1. c (after: 1)", "line 3: '1' fits lines 1 and 2"),

@@ -117,8 +117,11 @@ class ListItemIndex:
         if _TASK_ID.fullmatch(reference):
             return reference
         matches = self._by_number[reference] if reference.isdigit() else self._find_by_text(comparable(reference))
+        if not matches and reference.isdigit():
+            number = reference[:80]
+            raise line_error(line, f"no item begins with '{number}.'; number the list, or write the start of its text")
         if not matches:
-            raise line_error(line, f"no item is called {reference[:80]!r}; write its number or the start of its text")
+            raise line_error(line, f"no item is called {reference[:80]!r}; write the start of its text")
         if len(matches) > 1:
             both = f"lines {matches[0].line} and {matches[1].line}"
             raise line_error(line, f"{reference[:80]!r} fits {both}; write enough of the text of one")
