@@ -254,7 +254,7 @@ class BatchLander:
         if not self._batch:
             return
         commits = await self._repository.replayer.write(view.tips.target, steps)
-        check = await self._check_batch(commits[-1].id, planned)
+        check = await self._check_batch(view, commits[-1].id, planned)
         if check.has_failed:
             await self._trace_failure(view, plan, commits[-1].id)
             return
@@ -266,7 +266,7 @@ class BatchLander:
         check = msgspec.structs.replace(check, flaky_output=flaky_output, batch=task_ids if len(task_ids) > 1 else [])
         await self._try_to_publish(view, CheckedSeries(commits, check, plan.removals))
 
-    async def _check_batch(self, commit: str, planned: PlannedBatch | None) -> CheckResult:
+    async def _check_batch(self, view: SeriesView, commit: str, planned: PlannedBatch | None) -> CheckResult:
         """Return the batch's result. If a full one passes, the next may be larger."""
         failure = await self._series.checks.find_failure(commit)  # as for a second half, once the first has landed
         if failure and (failure.timed_out or not planned or not planned.was_examined):
@@ -275,7 +275,7 @@ class BatchLander:
             return failure
         await _report_stage(self._batch, TaskStage.CHECKING)
         names = list_names([entry.submission.task_id for entry in self._batch])
-        request = CheckRequest(commit, names, abort_on=[entry.verdict for entry in self._batch])
+        request = CheckRequest(commit, names, view.target_tip, abort_on=[entry.verdict for entry in self._batch])
         request.raise_if_aborted()  # a task was taken back, so this tree cannot land, even if it has passed before
         check = await self._series.checks.try_once(request)
         if not planned and not check.has_failed and len(self._batch) >= self._size_limit:
@@ -477,7 +477,7 @@ class BatchLander:
         cleared = list(entries)
 
         async def examine(entry: QueueEntry) -> None:
-            request = CheckRequest(singles[entry], entry.submission.task_id, [entry.verdict])
+            request = CheckRequest(singles[entry], entry.submission.task_id, view.target_tip, abort_on=[entry.verdict])
             with suppress(CheckAborted):
                 try:
                     result = await checks.find_failure(request.commit)

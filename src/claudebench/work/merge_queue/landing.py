@@ -106,7 +106,7 @@ class LandingSeries(Series):
     def choose_base(self, view: SeriesView, task_id: str) -> CheckRequest:
         """Return the tip of the series."""
         tip = view.tips.landed or view.tips.target
-        return CheckRequest(tip, f"the landed work without {task_id}", is_base=True, is_target=tip == view.tips.target)
+        return CheckRequest(tip, f"the landed work without {task_id}", view.tips.target, is_base=True)
 
     async def handle_failed_base(self, view: SeriesView) -> None:
         """Rebuild the series, which evicts the change that fails now, or finds that the target fails."""

@@ -140,7 +140,7 @@ class RebuildPlanner:
 
     def request_check(self, view: SeriesView, commits: list[SeriesCommit]) -> CheckRequest:
         """Return the request to check the target with these commits on top. Not for a pull request's view."""
-        return CheckRequest(top_of(view.tips.target, commits), self.describe(view, commits), is_target=not commits)
+        return CheckRequest(top_of(view.tips.target, commits), self.describe(view, commits), view.tips.target)
 
     async def _find_first_failure(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:
         """Return a commit that fails while its parent passes. The last one is known to fail, and their base to pass.
@@ -169,7 +169,7 @@ class RebuildPlanner:
 
 def request_target_check(repository: Repository, target: str) -> CheckRequest:
     """Return the request to check the target alone. `target` is its tip."""
-    return CheckRequest(target, repository.target_name, is_base=True, is_target=True)
+    return CheckRequest(target, repository.target_name, target, is_base=True)
 
 
 async def decide_with_target(

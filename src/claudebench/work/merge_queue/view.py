@@ -151,6 +151,11 @@ class SeriesView:
         return children_parents == [commit.id for commit in self.commits]
 
     @property
+    def target_tip(self) -> str:
+        """The target branch's own commit."""
+        return self.tips.target
+
+    @property
     def base(self) -> WorkBase:
         """The series' tip as it is, even if it needs a rebuild."""
         return WorkBase(self.tips.landed or self.tips.target)

@@ -28,6 +28,15 @@ async def test_batches_grow(shop: Shop) -> None:
     assert details.check.batch == task_ids[:4]
 
 
+async def test_the_check_sees_all_unmerged_work_since_its_parent(shop: Shop) -> None:
+    """A check of what has changed since `HEAD~1` misses no change of a batch, or of a series that is rebuilt."""
+    await shop.land_each("a", "b")
+    commit_files(shop.path, {"mine": ""})
+    await shop.landing.rebuild()
+    for commit in shop.checked_commits[-2:]:
+        assert shop.git("diff", "--name-only", f"{commit}~1", commit).split() == ["a", "b"]
+
+
 async def test_a_failed_batch_is_bisected(shop: Shop) -> None:
     """With one check at a time, it is halved. Only the culprit returns, and the next batch has half the size."""
     kinds = await shop.submit_for_kinds(*await shop.write_each("a", "b", "red", "d", "e", "f"))

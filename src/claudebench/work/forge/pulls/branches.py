@@ -195,7 +195,7 @@ async def _judge(repository: Repository, series: PullSeries, trial: TrialMerge) 
         return verdict
     if trial.merged.conflicts:
         return verdict._replace(kind="conflict", conflicts=trial.merged.conflicts)
-    request = CheckRequest(trial.commit, f"{series.refs.branch} on {repository.target_name}")
+    request = CheckRequest(trial.commit, f"{series.refs.branch} on {repository.target_name}", trial.target)
     check = await decide_with_target(repository, series.checks, request, trial.target)
     if not check.has_failed:
         return verdict._replace(kind="passed", check=check)

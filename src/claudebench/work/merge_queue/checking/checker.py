@@ -16,6 +16,7 @@ from weakref import WeakValueDictionary
 
 from claudebench.base.machine.project import load_sandbox_settings
 from claudebench.client.records.change import CheckResult
+from claudebench.work.git.commit_log import read_log
 from claudebench.work.merge_queue.checking.check_slots import AgentGate, CheckSlots
 from claudebench.work.merge_queue.checking.parallel_checks import (
     PARALLEL_CHECKS,
@@ -26,6 +27,7 @@ from claudebench.work.merge_queue.checking.parallel_checks import (
 )
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
+from claudebench.work.merge_queue.replay import Committer
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
 from claudebench.work.programs.sandbox.policy import SANDBOX_RULES
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
@@ -41,7 +43,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.worktrees import Worktrees
 
 T = TypeVar("T")
-RULES_VERSION = 3  # raise it when a pass must meet a new condition, so that earlier passes no longer count
+RULES_VERSION = 4  # raise it when a pass must meet a new condition, so that earlier passes no longer count
 SANDBOX_SWITCHED_ON = "The sandbox was switched on after this `work` or `review` had started. Start it again."
 WAITS_FOR_AGENTS = "a failed check is repeated when the running agents have ended, because they may have disturbed it"
 REWRITES_FILES = "the check rewrites {} even on the target, so that fails no change. Its edits do not land"
@@ -57,18 +59,23 @@ class CheckRequest(NamedTuple):
     """A commit to check, and how the screen describes it.
 
     Args:
+        target: the target's tip, which the check sees as `HEAD~1`. Without it, the commit is checked as it is.
         abort_on: once one of these is done, the run raises `CheckAborted`, and no result is kept.
         may_wait: whether other checks go first.
         is_base: whether it has no new work. Its failure stops the whole queue, so it counts only if it happens alone.
-        is_target: whether it is the target's own commit. Only its check may add to the `RewrittenFiles`.
     """
 
     commit: str
     description: str
+    target: str = ""
     abort_on: Collection[Future[Any]] = ()
     may_wait: bool = False
     is_base: bool = False
-    is_target: bool = False
+
+    @property
+    def is_target(self) -> bool:
+        """Whether it is the target's own commit. Only its check may add to the `RewrittenFiles`."""
+        return self.commit == self.target
 
     def raise_if_aborted(self) -> None:
         """Raise `CheckAborted` if nobody needs the result any more."""
@@ -83,12 +90,14 @@ class CheckRun(NamedTuple):
         was_alone: whether no agent and no other check ran.
         running: how many checks ran on average, including this one.
         rewritten: the `RewrittenFiles` when it began.
+        head: the commit that was checked out, if it is known.
     """
 
     result: CheckResult
     was_alone: bool = True
     running: float = 1
     rewritten: frozenset[str] = frozenset()
+    head: str = ""
 
 
 class RecentPass(NamedTuple):
@@ -202,7 +211,7 @@ class TreeChecker:
             self.usual_s = run.result.seconds
         self._is_trial_in_doubt |= digest in self._failed_in_overlap
         self._recent_passes.append(RecentPass(commit, digest, monotonic()))
-        self.limits.save_passing_commit(commit)
+        self.limits.save_passing_commit(run.head or commit)
         rewritten = self.rewritten.read()
         if not rewritten <= self._reported_files:
             self._reported_files = rewritten
@@ -236,6 +245,7 @@ class TreeChecker:
         """Run the check once, in a slot that the caller holds. After the setup, it waits at `start_line`."""
         if not self._worktrees.project.sandbox and load_sandbox_settings(self._worktrees.checkout.main).sandbox:
             raise MergeQueuePaused(SANDBOX_SWITCHED_ON)  # the commit can have the work of a sandboxed agent
+        head = await self._write_head(request)
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         busy_before_s = self._slots.read_busy_s()
@@ -244,7 +254,7 @@ class TreeChecker:
         self._emit(ProgressEvent(ProgressKind.CHECKING, request.description, slot=slot))
         try:
             result = await self._worktrees.run_check(
-                request.commit, abort_on=request.abort_on, slot=slot, start_line=start_line, is_target=request.is_target
+                head, abort_on=request.abort_on, slot=slot, start_line=start_line, is_target=request.is_target
             )
         except SandboxNotStarted as error:
             raise MergeQueuePaused(f"The check did not run, because {error}") from None
@@ -253,7 +263,21 @@ class TreeChecker:
         busy_s = self._slots.read_busy_s() - busy_before_s
         seconds = loop.time() - began_s
         was_alone = mark is not None and mark == self._read_solitude_mark()
-        return CheckRun(result, was_alone, running=busy_s / seconds if seconds else 1, rewritten=rewritten)
+        return CheckRun(result, was_alone, running=busy_s / seconds if seconds else 1, rewritten=rewritten, head=head)
+
+    async def _write_head(self, request: CheckRequest) -> str:
+        """Return a commit with the request's files whose only parent is the target.
+
+        Many checks test only what has changed since `HEAD~1`, and would miss all changes but the last one.
+        """
+        if not request.target or request.is_target:
+            return request.commit
+        git = self._worktrees.checkout.git
+        (top,) = await read_log(git, [request.commit], "--no-walk")
+        if top.has_one_parent and top.parent == request.target:
+            return request.commit
+        committer = Committer(git, must_sign=False, has_identity=False)
+        return await committer.commit(top.tree, request.target, top.message, top.author)
 
     def _read_solitude_mark(self) -> tuple[bytes, int] | None:
         """Return None while an agent or a second check runs, and otherwise a value that changes when one starts."""

@@ -53,6 +53,11 @@ class PullBranchView(SeriesView):
         return all(commit.id in recorded and not commit.is_merge for commit in self.trial.commits)
 
     @property
+    def target_tip(self) -> str:
+        """The target branch's own commit, without the pull request."""
+        return self.trial.target
+
+    @property
     def base(self) -> WorkBase:
         """The trial merge. Reviewers and the target can have broken the branch's commits."""
         return WorkBase(self.trial.commit, self.trial.merged.conflicts, is_checked=not self.trial.commits)
