@@ -143,6 +143,10 @@ class Shop:
         """Return the subjects after those of the scratch repository, oldest first. A task's subject is its id."""
         return self.git("log", "--reverse", "--topo-order", "--format=%s", branch).split("\n")[2:]
 
+    def trees(self, *commits: str) -> list[str]:
+        """Return the trees of commits."""
+        return self.git("rev-parse", *(f"{commit}^{{tree}}" for commit in commits)).split()
+
     def new_files(self, branch: str = LANDED) -> list[str]:
         """Return the names of a branch's files, without `FILES`."""
         return [name for name in self.git("ls-tree", "--name-only", branch).split() if name not in FILES]

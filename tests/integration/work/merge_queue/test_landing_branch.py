@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 
 async def test_changes_land_as_checked_commits(shop: Shop) -> None:
-    """Each change is one commit of the user on top of the last, and only that commit is checked."""
+    """Each change is one commit of the user on top of the last, and only its files are checked."""
     start = await shop.tip()
     commits = [await shop.land("t-1", edited(l1="one")), await shop.land("t-2", edited(l9="nine"), start)]
-    assert shop.checked_commits == [start, *commits]
+    assert shop.trees(*shop.checked_commits) == shop.trees(start, *commits)
     assert shop.git("rev-list", "--reverse", f"main..{LANDED}").split() == commits
     assert shop.has(edited(l1="one", l9="nine"))
     change = await shop.change("t-2")
@@ -123,7 +123,7 @@ async def test_the_branch_moves_during_the_check(shop: Shop) -> None:
     """The change is put on the new tip and checked again."""
     theirs = shop.commit_on(await shop.tip(), {"theirs": ""})
     shop.during_checks.append(lambda: shop.git("branch", "--force", LANDED, theirs))
-    assert await shop.land("t-1", {"x": "x"}) == shop.checked_commits[-1]
+    assert shop.trees(await shop.land("t-1", {"x": "x"})) == shop.trees(shop.checked_commits[-1])
     assert shop.log() == ["by hand", "t-1"]
 
 

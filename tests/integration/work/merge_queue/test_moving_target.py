@@ -25,7 +25,7 @@ async def test_ordinary_commits(shop: Shop) -> None:
     assert (await shop.unmerged(), shop.log()) == (["t-1"], ["t-1"])  # reading does not rebuild
     await shop.submit(second)
     await shop.merge()
-    assert shop.git("rev-parse", "main") == shop.checked_commits[-1]
+    assert shop.trees("main") == shop.trees(shop.checked_commits[-1])
     assert (shop.log("main"), shop.checks) == (["mine", "t-1", "t-2"], ["t-1", "t-2"])
 
 

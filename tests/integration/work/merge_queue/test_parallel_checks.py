@@ -91,6 +91,16 @@ async def test_the_second_try_and_the_trial_run_at_once(shop: Shop) -> None:
     assert shop.effect is OverlapEffect.NONE
 
 
+async def test_a_quick_failure_does_not_wait_for_a_trial(shop: Shop) -> None:
+    """Its second try and the check of its base run in the worktree that is already set up."""
+    shop = ParallelShop(shop)
+    submissions = await shop.write_each("red")
+    shop.repository.checker.usual_s = 80
+    assert await shop.submit_for_kinds(*submissions) == ["check failed"]
+    assert shop.checks == ["t-1", "t-1, second try", "the landed work without t-1"]
+    assert shop.slots == {1}
+
+
 async def test_the_second_try_and_the_base_run_at_once(shop: Shop) -> None:
     """With the user's number of checks, no trial runs."""
     shop = ParallelShop(shop, parallel_checks=2)

@@ -11,6 +11,8 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.checking.checker import CheckRequest, TreeChecker
     from claudebench.work.merge_queue.checking.checks import SeriesChecks
 
+EARLY_SHARE = 0.5  # of the time that a passing check takes
+
 
 class FailureCause(Enum):
     """Why a change has failed on top of its series."""
@@ -54,6 +56,7 @@ class FailedChange:
         self._base = base
         self._failed_at_s = monotonic()
         self._has_timed_out = failure.timed_out
+        self._has_failed_early = failure.seconds < EARLY_SHARE * checker.usual_s
         self._blame = FailureBlame(FailureCause.CHANGE, failure)
         self._has_base_failed = False
         self._needs_second_try = True
@@ -61,7 +64,12 @@ class FailedChange:
     async def find_cause(self, *, has_failed_twice: bool = False) -> FailureBlame:
         """Run the checks that show the cause. With `has_failed_twice`, only the base needs one."""
         self._needs_second_try = not has_failed_twice
-        await self._checker.side_by_side(self._try_again, self._check_base)
+        if self._has_failed_early and self._checker.limit == 1:
+            # Overlapping a short second try would save less time than a trial and its new worktrees take.
+            await self._try_again()
+            await self._check_base()
+        else:
+            await self._checker.side_by_side(self._try_again, self._check_base)
         if self._blame.cause is not FailureCause.CHANCE and not self._has_base_failed:
             # No check runs here, unless the base has shown that the two may have disturbed each other.
             await self._try_again()

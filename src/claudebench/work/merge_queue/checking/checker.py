@@ -1,7 +1,7 @@
 """Runs a repository's check in its check worktrees, and finds out whether runs can overlap.
 
-Checks run one at a time until the first failure, because only a failure needs more. Then a trial runs the check twice
-at once on files that have passed. It is repeated when a tree that has failed during an overlap passes later.
+Checks run one at a time until a failure needs more. Then a trial runs the check twice at once on files that have
+passed. It is repeated when a tree that has failed during an overlap passes later.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ RULES_VERSION = 4  # raise it when a pass must meet a new condition, so that ear
 SANDBOX_SWITCHED_ON = "The sandbox was switched on after this `work` or `review` had started. Start it again."
 WAITS_FOR_AGENTS = "a failed check is repeated when the running agents have ended, because they may have disturbed it"
 REWRITES_FILES = "the check rewrites {} even on the target, so that fails no change. Its edits do not land"
-TRIAL = "files that have passed, to try two checks at once"
+TRIAL = "earlier work twice at once, to see whether checks can disturb each other"
 QUICK_CHECK_S = 20  # a worker that starts repeats a quicker check, however recently it has passed
 RECENT_PASS_S = 3_600
 PASSES_KEPT = 16
@@ -245,7 +245,6 @@ class TreeChecker:
         """Run the check once, in a slot that the caller holds. After the setup, it waits at `start_line`."""
         if not self._worktrees.project.sandbox and load_sandbox_settings(self._worktrees.checkout.main).sandbox:
             raise MergeQueuePaused(SANDBOX_SWITCHED_ON)  # the commit can have the work of a sandboxed agent
-        head = await self._write_head(request)
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         busy_before_s = self._slots.read_busy_s()
@@ -253,6 +252,7 @@ class TreeChecker:
         rewritten = self.rewritten.read()
         self._emit(ProgressEvent(ProgressKind.CHECKING, request.description, slot=slot))
         try:
+            head = await self._write_head(request)
             result = await self._worktrees.run_check(
                 head, abort_on=request.abort_on, slot=slot, start_line=start_line, is_target=request.is_target
             )
@@ -294,7 +294,8 @@ class TreeChecker:
 
     async def side_by_side(self, *steps: Callable[[], Awaitable[None]]) -> None:
         """Run the steps that follow a failure: together with a trial if one is due, or in order if they must."""
-        if commit := await self._find_trial_commit():
+        commit = await self._find_trial_commit() if len(steps) > 1 else ""
+        if commit:
             await gather_all(self._try_overlap(commit), *(step() for step in steps))
         elif self.limit > 1:
             await gather_all(*(step() for step in steps))
@@ -389,7 +390,7 @@ class TreeChecker:
     async def _judge_trial(self, commit: str, pair: list[CheckRun], *, alone_s: float) -> CheckLimit | None:
         """Return what two runs at once show. Return None if the commit no longer passes at all."""
         if all(run.result.has_failed for run in pair):
-            request = CheckRequest(commit, "files that have passed, alone")
+            request = CheckRequest(commit, "earlier work alone, to see whether it still passes")
             async with self.take_slot(request, is_alone=True) as slot:
                 alone = await self.run(request, slot)
             await self.save(commit, alone)
