@@ -65,7 +65,10 @@ async def test_no_event_is_lost_between_updates(team: SampleTeam, page: Page) ->
     await page.goto("/w/shop/events?q=burst-")
     await page.get_by_role("link", name="x.test.said").click()
     await expect(page.get_by_label("Payload of")).to_have_text("{}")
+    await page.keyboard.press(".")  # an update during the burst would offer a hundred events that are not the newest
+    await expect(page.locator(".conn")).to_contain_text("Paused")
     await emit(team, *(f"burst-{number}" for number in range(1, 121)))
+    await page.keyboard.press(".")
 
     await page.get_by_role("button", name="Show 100 or more new events").click()
     await expect(rows(page)).to_have_count(100)
