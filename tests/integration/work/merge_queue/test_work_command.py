@@ -284,7 +284,7 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
 
 async def test_agents_work_only_for_their_repository(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:
     """With another workspace, their reports would reach a task of the same number in that of the repository."""
-    monkeypatch.setattr("claudebench.cli.commands.worker.require_guard", lambda *_: True)
+    monkeypatch.setattr("claudebench.work.runner.worker.WorkerPlan.agent_names", ["claude"])
     monkeypatch.chdir(backlog.shop)
     for name, value in backlog.variables.items():
         monkeypatch.setenv(name, value)
