@@ -13,13 +13,23 @@ from tests.integration.work.merge_queue.landing_shop import Crash, Shop, edited,
 
 from claudebench.base.machine.project import Project
 from claudebench.errors import Stale
+from claudebench.testing import eventually
 from claudebench.work.commit_message import default_message, write_message
+from claudebench.work.merge_queue.landing import WAITS_FOR_TURN
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.model import LANDED, RoundState
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+
+async def test_a_start_says_what_it_waits_for(shop: Shop) -> None:
+    """Another process has the turn."""
+    async with shop.landing.take_turn():
+        starting = asyncio.create_task(shop.landing.verify())
+        await eventually(lambda: f"waits: {WAITS_FOR_TURN}" in shop.announcements)
+    await starting
 
 
 async def test_changes_land_as_checked_commits(shop: Shop) -> None:

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
 SCRATCH = "scratch"
-"""The worktree that is deleted after each use. Its cache goes with it, so it always begins empty."""
+"""The worktree that is deleted after each use. Its cache normally goes with it, and so begins empty."""
 
 
 def sandbox_folder(worktree: Path) -> Path:
@@ -69,6 +69,7 @@ class Sandbox:
     repository: GitView
     project: Project
     network: NetworkLog
+    fills_task_cache: bool = False  # the scratch worktree leaves its downloads to the first task
 
     @property
     def folder(self) -> Path:
@@ -83,7 +84,7 @@ class Sandbox:
     @property
     def cache(self) -> Path:
         """The download cache. Code runs from it, so no agent can write the check's. Its content is hostile."""
-        if self.worktree.name == SCRATCH:
+        if self.worktree.name == SCRATCH and not self.fills_task_cache:
             return self.folder / "cache"
         is_for_check = re.fullmatch(r"check(-\d+)?", self.worktree.name)
         return SandboxCaches(self.worktree.parent).folder / ("check" if is_for_check else "tasks")

@@ -10,6 +10,7 @@ import asyncio
 import secrets
 from collections import deque
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -26,6 +27,7 @@ from claudebench.work.programs.failure import FailureKind
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, TaskInterrupted
+from claudebench.work.programs.sandbox.network.destinations import LOCALHOST
 from claudebench.work.progress import ProgressEvent, ProgressKind, ProgressView, showing_attempt
 from claudebench.work.runner.project.agent_answer import ANSWER_FOLDER, prepare_answer_folder, read_answer
 from claudebench.work.runner.project.agent_prompt import CORRECTION
@@ -34,7 +36,7 @@ from claudebench.work.runner.workspace_status import follow_workspace
 from claudebench.work.worktrees.personal_instructions import lend_instructions
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
+    from collections.abc import AsyncIterator, Callable, Sequence
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.worker.job import Job
@@ -109,8 +111,10 @@ class AgentHelp:
         """The limits of a run, for the user."""
         return f"{Amount.parse(BUDGET)} and {TIME_LIMIT_S / 60:g} minutes"
 
-    async def propose(self, worktrees: Worktrees, request: DerivationRequest) -> CommandProposal:
-        """Run the agent, and return its proposal.
+    async def propose(
+        self, worktrees: Worktrees, request: DerivationRequest, on_draft: Callable[[ProjectCommands], None]
+    ) -> CommandProposal:
+        """Run the agent, and return its proposal. After a stop signal, `on_draft` receives what it has written so far.
 
         Raises:
             NoProposal: it has left no valid answer.
@@ -119,7 +123,15 @@ class AgentHelp:
         directory = worktrees.project.directory
         async with worktrees.scratch(request.commit) as files, self._temporary_task(request.prompt) as task_id:
             prepare_answer_folder(files.path / directory, request.commands, request.steps)
-            ending = await self._run_task(task_id, files, request.ci)
+            # Once tasks have run, their cache could steer the agent that writes their check.
+            if files.sandbox and not worktrees.project.verified:
+                files.sandbox = replace(files.sandbox, fills_task_cache=True)
+            try:
+                ending = await self._run_task(task_id, files, request.ci)
+            except asyncio.CancelledError:
+                with suppress(ValueError):
+                    on_draft(_read_answer(files).commands)
+                raise
             try:
                 answer = _read_answer(files)
             except ValueError as error:
@@ -199,7 +211,7 @@ async def _run_program(
         task_json=job.task_json,
         needs_report=False,
     )
-    environment = {**files.environment, "PWD": str(folder)}
+    environment = {**files.environment, "PWD": str(folder), "PREVIEW_HOST": LOCALHOST}
     await lend_instructions(files)
     try:
         with files.protect_settings(is_for_agent=True):

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 STEP_LIST_CHARACTERS_MAX = 40_000  # a task's description has 65,536
 POSTGRESQL_RECIPE = """\
 PATH="$PATH:$(pg_config --bindir)"
-export PGHOST="$(mktemp -d)" PGPORT="${PORT:-5432}" PGUSER=postgres
+export PGHOST="$(mktemp -d)" PGPORT=5432 PGUSER=postgres
 trap 'pg_ctl -s -D "$PGHOST" -m immediate stop; rm -r "$PGHOST"' EXIT
 initdb -D "$PGHOST" -U postgres -A trust -E UTF8 --no-sync >/dev/null
 pg_ctl -s -w -D "$PGHOST" -l "$PGHOST/log" -o "-F -k $PGHOST -h ''" start
@@ -42,6 +42,8 @@ failure before `&&`, before `|` and after `!`, so avoid these. For a subfolder, 
 Rules:
 
 - Run CI's own tools with CI's own options. If CI runs pre-commit, tox or make, run that, and do not translate it.
+- Every change waits for the check. If CI or the project has a quicker form for pull requests, such as a fast suite \
+or only the affected packages, use that. In the merge queue, `HEAD~1` is the target branch.
 - Of a matrix of versions or systems, run one entry that this machine can. Use relative paths.
 - Install missing tools inside the checkout, where no linter reads them, or run them with uvx or npx. Use no sudo and \
 no global install, change no setting of the machine, and install no Git hooks.
@@ -57,7 +59,8 @@ a unique name. For PostgreSQL:
 {POSTGRESQL_RECIPE}
 ```
 
-If the project cannot use a socket, pass `-h 127.0.0.1`, and put that host and `$PGPORT` into its address. If it \
+If the project cannot use a socket, pass `-h 127.0.0.1`, and put that host and `$PGPORT` into its address. Set \
+`PGPORT` to `$PORT` in the check, and to another port in `run.sh`, where the web server has `$PORT`. If the project \
 hard-codes a port, use that one, and let the check fail if the port is already taken.
 
 - Leave out only what cannot run on this machine, and as little as possible: single tests or hooks rather than the \
@@ -81,8 +84,9 @@ A step that you do not mention is shown to the user as left out.
 
 Write the files early, because you have about 25 tool calls. Then run `sh -e {ANSWER_FOLDER}/setup.sh` and \
 `CI=true sh -e {ANSWER_FOLDER}/check.sh`, request one page from `run.sh` and end it, and correct them. \
-Everything else here is discarded, so do not fix the \
-project, commit, or add tasks. If you call finish_task, report `no_change` with one sentence."""
+End the check if it has not failed after one minute, because the user is waiting. The merge queue then runs all of \
+it, and returns a failure to you. Everything else here is discarded, so do not fix the project, commit, or add tasks. \
+If you call finish_task, report `no_change` with one sentence."""
 LEAVE_OUT_FAILURES = """\
 A step may fail although nothing was changed, for example because a newer linter is stricter. No work could land then. \
 Unless it only lacks something that the user has, leave out the smallest part that fails, and begin its reason with \
@@ -91,6 +95,7 @@ KEEP_FAILURES = "If a step fails because of a bug in the project, keep it. Anoth
 SAVED_COMMANDS = f"""\
 {ANSWER_FOLDER} has the commands that are in use. The user may have edited them. Keep what still fits, bring them up \
 to date with CI, and try again what they leave out."""
+DECLINED_COMMANDS = f"{ANSWER_FOLDER} has an earlier answer, which the user has declined. Improve it."
 CORRECTION = "Your answer in {folder} cannot be used yet: {problem}. Correct it."
 
 

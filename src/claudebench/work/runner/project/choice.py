@@ -68,6 +68,7 @@ if TYPE_CHECKING:
 ASK = "ask"
 """The value of `--check` with which the user chooses the commands again."""
 CHOOSE_AGAIN = f"To choose again, type: claudebench work --check {ASK}"
+SECOND_TRY = "A failure counts only if it happens twice, so the commands run again. To change them, press Ctrl-C."
 NOT_CONFIRMED = "the user has not confirmed this project's setup and check; ask them to type this command in a terminal"
 
 
@@ -438,6 +439,8 @@ class ProjectChooser:
         if self._network.lists_hosts:
             self._network.save_strict_list(trial.reached)
             self._project = replace(self._project, sandbox_network=SandboxNetwork.LISTED)
+        if trial.result.has_failed and not trial.result.timed_out:
+            self._dialogue.show(SECOND_TRY)
         checked = CheckedCommit(search.commit, trial.result) if trial.commands.check else None
         return self._create_choice(trial.commands, note, checked)
 

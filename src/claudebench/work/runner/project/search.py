@@ -1,12 +1,12 @@
 """Finds commands for a project that has none.
 
 Where CI files exist, a coding agent derives the commands from them. Otherwise they are a guess from a table. Each
-candidate gets a trial run on the target. The user sees the result, and confirms the commands or chooses the next step.
+candidate gets a trial run on the target. The user confirms an agent's commands before that run, because it can take
+minutes, and any others after it.
 """
 
 from __future__ import annotations
 
-import asyncio
 import difflib
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -15,6 +15,7 @@ import msgspec
 
 from claudebench.agents.repository.check_commands.detection import propose
 from claudebench.base.machine.project import CommandRole, SandboxNetwork, is_script
+from claudebench.client.records.change import CheckResult
 from claudebench.errors import SettingsError, join_names
 from claudebench.work.commit_message import CONTROL_CHARACTER
 from claudebench.work.merge_queue.ci.comparison import compare
@@ -22,6 +23,7 @@ from claudebench.work.merge_queue.screening.screener import ChangeScreener
 from claudebench.work.model import OUTPUT_LINES_SHOWN, SHORT_BYTES_MAX, fit, list_names, quote_output
 from claudebench.work.runner.project.agent_help import DerivationRequest, NoProposal
 from claudebench.work.runner.project.agent_prompt import (
+    DECLINED_COMMANDS,
     SAVED_COMMANDS,
     SearchWishes,
     describe_earlier_try,
@@ -36,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.base.machine.project import Project
-    from claudebench.client.records.change import CheckResult, CiCoverage
+    from claudebench.client.records.change import CiCoverage
     from claudebench.work.merge_queue.ci.comparison import CiAccount
     from claudebench.work.merge_queue.ci.workflows import CiDefinition
     from claudebench.work.runner.project.agent_answer import StepsFile
@@ -53,7 +55,8 @@ NONE = "none"
 USE_COMMANDS = "Use these commands?"
 AGENT_RUNS_MAX = 3  # in a row, without a question
 HOW_TO_CHOOSE = "Pass --setup CMD and --check CMD, or run `claudebench work` on a terminal"
-HOW_TO_SKIP = "To use your own commands instead, type: claudebench work --setup CMD --check CMD"
+HOW_TO_SKIP = "To use your own commands instead, press Ctrl-C and type: claudebench work --setup CMD --check CMD"
+NOT_TRIED = CheckResult("unchecked")
 
 
 class Derivation(NamedTuple):
@@ -69,12 +72,19 @@ class CommandTrial(NamedTuple):
     Args:
         reached: the unlisted hosts that they contacted.
         derivation: None unless they come from an agent. The user may have edited them since.
+        is_approved: whether the user has said yes to them before the run.
     """
 
     commands: ProjectCommands
     result: CheckResult
     reached: Sequence[str] = ()
     derivation: Derivation | None = None
+    is_approved: bool = False
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether the check has run and passed."""
+        return self.result.state == "passed"
 
     @property
     def verdict(self) -> str:
@@ -131,11 +141,14 @@ class CommandSearch:
         """
         if not self._dialogue.is_interactive:
             return await self._choose_unattended(wishes)
+        self._dialogue.show(HOW_TO_SKIP)
         is_derived = bool(self.ci.files) and self._agent.is_available
         trial = await self._derive(wishes) if is_derived else None
         if not trial:
             trial = await self._try_guess(wishes.setup, must_ask=is_derived and not self.project.sandbox)
         if trial and trial.result.has_failed and wishes.may_repair and not trial.derivation:
+            return trial
+        if trial and not trial.commands.check and not trial.result.has_failed:  # the user has removed the check
             return trial
         return await self._let_user_choose(trial)
 
@@ -190,6 +203,8 @@ class CommandSearch:
             self._network.report_refused(worktrees.network)
             return trial
         self._dialogue.show_output(quote_output(f"{trial.verdict}.", result.output))
+        if result.command == project.check_name:
+            self._dialogue.show("The check runs with CI=true, which changes what some tools do.")
         self._dialogue.show(f"The whole output is in {self._log_path}")
         if not returns_to_agent and await self._network.offer_refused(worktrees):
             return await self.try_commands(commands, derivation)
@@ -219,12 +234,8 @@ class CommandSearch:
         description = f"trying the commands in a fresh checkout of {self.project.target}"
         if self._network.lists_hosts:
             description += ", with an empty cache and every public host"
-        try:
-            with self._dialogue.progress(description, read_step):
-                result = await self._run_with_log(worktrees)
-        except asyncio.CancelledError:  # by Ctrl-C
-            self._dialogue.show(HOW_TO_SKIP)
-            raise
+        with self._dialogue.progress(description, read_step):
+            result = await self._run_with_log(worktrees)
         return msgspec.structs.replace(result, output=self._screener.mask(result.output))  # an agent may get it
 
     async def _run_with_log(self, worktrees: Worktrees) -> CheckResult:
@@ -262,7 +273,7 @@ class CommandSearch:
         return trial
 
     async def _derive(self, wishes: SearchWishes, earlier: CommandTrial | None = None) -> CommandTrial | None:
-        """Return the trial of the agent's last proposal, or None if there is none that may run.
+        """Return the trial of the agent's last proposal, or None if there is none. A declined one is `NOT_TRIED`.
 
         The agent gets the `earlier` trial, and then the failure of each of its proposals.
         """
@@ -276,19 +287,31 @@ class CommandSearch:
             commands = proposal.answer.commands
             if wishes.setup is not None:
                 commands = msgspec.structs.replace(commands, setup=wishes.setup)
+            derivation = Derivation(proposal.answer.steps, proposal.answer.to_account(self.ci, self._screener.mask))
+            proposed = CommandTrial(commands, NOT_TRIED, derivation=derivation)
             is_repeat = bool(trial and trial.commands == commands)
             if is_repeat:  # the agent blames the project or the machine
                 self._show_explanation(proposal.explanation)
             else:
                 self._show_proposal(proposal, commands)
-            if not self.project.sandbox and not is_repeat and not confirm_run(self._dialogue, self.project):
-                break
-            derivation = Derivation(proposal.answer.steps, proposal.answer.to_account(self.ci, self._screener.mask))
+                verdict = self._ask_before_trial(proposed)
+                if verdict is CommandsVerdict.EDIT:
+                    return await self._try_edited(proposed) or proposed
+                if verdict is CommandsVerdict.NO:
+                    return proposed
             may_improve = bool(runs_left) and not is_repeat
             trial = await self.try_commands(commands, derivation, returns_to_agent=may_improve)
+            trial = trial._replace(is_approved=self._dialogue.is_interactive)
             if not trial.result.has_failed or not may_improve:
                 break
         return trial
+
+    def _ask_before_trial(self, proposed: CommandTrial) -> CommandsVerdict:
+        if not self._dialogue.is_interactive:  # they run in the sandbox, and are saved as unconfirmed
+            return CommandsVerdict.YES
+        show_coverage(self._dialogue, self._compare(proposed))
+        self._dialogue.show(f"After a yes, they are tried {_name_place(self.project)}, and saved if they pass.")
+        return self._ask_for_verdict(proposed, is_yes_default=bool(self.project.sandbox))
 
     def _obtain_consent(self) -> bool:
         if not self.project.sandbox and not self._may_run_code:
@@ -305,7 +328,9 @@ class CommandSearch:
         request = DerivationRequest(self.commit, self.ci, prompt, self._saved)
         if earlier:
             self._dialogue.show(f"{name} revises the commands (up to {self._agent.limits}).")
-            earlier_try = describe_earlier_try(earlier.verdict, earlier.result.output)
+            earlier_try = DECLINED_COMMANDS
+            if earlier.result is not NOT_TRIED:
+                earlier_try = describe_earlier_try(earlier.verdict, earlier.result.output)
             request = request._replace(
                 prompt=write_instructions(self.ci, wishes, earlier_try),
                 commands=earlier.commands,
@@ -316,13 +341,13 @@ class CommandSearch:
             self._dialogue.show(f"{name} derives the setup and the check from {source} (up to {self._agent.limits}).")
         await self._screener.load_values()
         try:
-            return await self._agent.propose(Worktrees(self._checkout, self.project), request)
+            return await self._agent.propose(Worktrees(self._checkout, self.project), request, self._show_draft)
         except NoProposal as error:
             self._dialogue.show_output(str(error))
             return None
-        except asyncio.CancelledError:  # by Ctrl-C
-            self._dialogue.show(HOW_TO_SKIP)
-            raise
+
+    def _show_draft(self, draft: ProjectCommands) -> None:
+        self._dialogue.show(f"To use the agent's draft, read it, trim it, and type: claudebench work {draft.options}")
 
     def _show_proposal(self, proposal: CommandProposal, commands: ProjectCommands) -> None:
         self._dialogue.show(f"{self._agent.name} proposes:\n{commands.describe()}")
@@ -331,7 +356,7 @@ class CommandSearch:
         if packages := proposal.answer.missing_packages:
             self._dialogue.show(
                 f"It has found that this machine lacks {join_names(packages)}. "
-                "After you have installed that, let it derive the commands again."
+                "After you have installed that, type: claudebench work --check ask"
             )
 
     def _show_explanation(self, explanation: str) -> None:
@@ -375,11 +400,12 @@ class CommandSearch:
             if next_trial:
                 if not next_trial.commands.check and not next_trial.result.has_failed:
                     return next_trial
-                if trial and not trial.result.has_failed:
+                if trial and trial.has_passed:
                     earlier_pass = trial
                 trial = next_trial
             elif trial:  # the next question is about these, and not about the declined ones on the screen
-                self._dialogue.show(f"{trial.verdict} with the earlier commands:\n{trial.commands.describe()}")
+                outcome = "Nothing was tried" if trial.result is NOT_TRIED else trial.verdict
+                self._dialogue.show(f"{outcome} with the earlier commands:\n{trial.commands.describe()}")
 
     async def _take_step(self, step: NextStep, trial: CommandTrial | None) -> CommandTrial | None:
         if trial and step is NextStep.RETRY:
@@ -390,11 +416,12 @@ class CommandSearch:
         return await self._try_edited(trial)
 
     def _ask_for_step(self, trial: CommandTrial | None, earlier_pass: CommandTrial | None) -> NextStep:
-        has_passed = bool(trial and not trial.result.has_failed)
-        if trial and trial.commands.check:
+        if trial and trial.has_passed and trial.is_approved and trial.result.has_tests:
+            return NextStep.USE
+        if trial and trial.commands.check and trial.result is not NOT_TRIED:
             show_coverage(self._dialogue, self._compare(trial))
-        if trial and has_passed:
-            verdict = self._ask_for_verdict(trial)
+        if trial and trial.has_passed:
+            verdict = self._ask_for_verdict(trial, is_yes_default=trial.result.has_tests)
             if verdict is not CommandsVerdict.NO:
                 return NextStep.USE if verdict is CommandsVerdict.YES else NextStep.EDIT
         steps = {}
@@ -402,7 +429,7 @@ class CommandSearch:
             steps[NextStep.ASK_AGENT] = f"let {self._agent.name} derive the commands (up to {self._agent.limits})"
         steps[NextStep.EDIT] = "edit the commands" if trial else "type the commands"
         default = next(iter(steps))
-        if trial and trial.commands.check and not has_passed:
+        if trial and trial.commands.check and trial.result.has_failed:
             steps[NextStep.RETRY] = "run these commands again"
             steps[NextStep.USE] = "use these commands anyway; no task starts until they pass"
             if self._diagnosis.has_clue:
@@ -411,11 +438,11 @@ class CommandSearch:
             steps[NextStep.GO_BACK] = "go back to the commands that have passed"
         return self._dialogue.choose(steps, default)
 
-    def _ask_for_verdict(self, trial: CommandTrial) -> CommandsVerdict:
+    def _ask_for_verdict(self, trial: CommandTrial, *, is_yes_default: bool) -> CommandsVerdict:
         if self._compare(trial).lacks_tests:
             self._dialogue.show("The check leaves out tests, so a change that breaks them can land.")
             return self._dialogue.approve(USE_COMMANDS, is_yes_default=False)
-        return self._dialogue.approve(USE_COMMANDS, is_yes_default=trial.result.has_tests)
+        return self._dialogue.approve(USE_COMMANDS, is_yes_default=is_yes_default)
 
 
 def _describe_changes(saved: ProjectCommands, commands: ProjectCommands) -> str:
@@ -434,5 +461,8 @@ def show_coverage(dialogue: ProjectDialogue, coverage: CiCoverage) -> None:
 
 def confirm_run(dialogue: ProjectDialogue, project: Project) -> bool:
     """Return whether the commands on the screen, which the user has not written, may run."""
-    place = "in the sandbox" if project.sandbox else "on this machine, with your permissions"
-    return dialogue.confirm(f"Run these commands {place}?")
+    return dialogue.confirm(f"Run these commands {_name_place(project)}?")
+
+
+def _name_place(project: Project) -> str:
+    return "in the sandbox" if project.sandbox else "on this machine, with your permissions"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shlex
@@ -13,6 +14,7 @@ from tests.support import postgres
 
 from claudebench.base.machine.project import CommandRole, find_script, load, projects_file, remember_sandbox
 from claudebench.errors import SettingsError
+from claudebench.testing import eventually
 from claudebench.work.programs.program import Program
 from claudebench.work.runner.project.agent_answer import ANSWER_FOLDER
 from claudebench.work.runner.project.agent_prompt import POSTGRESQL_RECIPE
@@ -24,7 +26,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 ENTER = ""
 ALLOW = "y"  # the agent may run the repository's code without a sandbox
-RUN = "y"  # the proposal may run without a sandbox
+RUN = "y"  # the proposal is tried, and used if it passes
 WORKFLOW = ".github/workflows/ci.yml"
 CI = """\
 on: pull_request
@@ -87,7 +89,7 @@ async def test_a_change_that_breaks_any_step_of_ci_does_not_land(user: ScriptedU
     await backlog.add("echo price >> model")
     await backlog.add("touch new")
 
-    await derive_and_work(user, ALLOW, RUN, ENTER)
+    await derive_and_work(user, ALLOW, RUN)
 
     assert backlog.landed == ["t-2"]
     assert "Left out of CI:\n  e2e (needs a browser login)\n" in user.screen
@@ -102,7 +104,7 @@ async def test_a_derived_check_has_the_tools_and_variables_of_ci(user: ScriptedU
     await backlog.add("echo print >> list")
     await backlog.add("touch new")
 
-    await derive_and_work(user, ALLOW, RUN, ENTER)
+    await derive_and_work(user, ALLOW, RUN)
 
     assert (backlog.landed, "new" in backlog.files) == (["t-2"], True)
 
@@ -110,7 +112,7 @@ async def test_a_derived_check_has_the_tools_and_variables_of_ci(user: ScriptedU
 async def test_the_agent_reads_the_steps_and_leaves_nothing_behind(user: ScriptedUser, backlog: Backlog) -> None:
     """No task, branch or worktree remains."""
     user.program = ScriptedAgent(f"cat > ~/prompt; touch litter; {answer()}")
-    await user.start(ALLOW, RUN, ENTER)
+    await user.start(ALLOW, RUN)
 
     prompt = json.loads((backlog.home / "prompt").read_text())["description"]
     assert prompt.endswith("job test:\n  1. Schema is current\n  2. make test\n  3. cypress-io/github-action")
@@ -121,7 +123,7 @@ async def test_the_agent_reads_the_steps_and_leaves_nothing_behind(user: Scripte
 
 async def test_the_saved_script_can_be_edited(user: ScriptedUser, backlog: Backlog) -> None:
     """A step whose line the user comments out counts as left out. Without the script, no work lands."""
-    await user.start(ALLOW, RUN, ENTER)
+    await user.start(ALLOW, RUN)
     script = find_script(backlog.shop, CommandRole.CHECK)
     assert script
     assert script.read_text() == f"{CHECK}\n"
@@ -140,23 +142,59 @@ async def test_the_saved_script_can_be_edited(user: ScriptedUser, backlog: Backl
 
 
 async def test_a_proposal_can_be_edited_before_it_is_saved(user: ScriptedUser) -> None:
-    """A script opens in the editor, and is tried again."""
-    await user.start(ALLOW, RUN, "e", ENTER, ENTER, f"true\n{CHECK}\n", ENTER)
+    """A script opens in the editor, and only the edited one is tried."""
+    user.program = ScriptedAgent(answer(f"touch ~/slow\n{CHECK}"))
+    await user.start(ALLOW, "e", ENTER, ENTER, f"true\n{CHECK}\n", ENTER)
 
     assert user.saved_check == f"true\n{CHECK}"
     assert "    | true\n" in user.screen
+    assert not (user.backlog.home / "slow").exists()
+    assert user.screen.index("--setup CMD") < user.screen.index("proposes")
+
+
+async def test_ctrl_c_shows_the_agents_draft(user: ScriptedUser) -> None:
+    """The user can pass it as options."""
+    user.program = ScriptedAgent(f"{answer('make test', 'make')}; touch ~/written; sleep 600")
+    starting = asyncio.create_task(user.start(ALLOW))
+    await eventually((user.backlog.home / "written").exists)
+    starting.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await starting
+
+    assert "claudebench work --setup make --check 'make test'" in user.screen
+
+
+async def test_a_pass_without_tests_needs_another_yes(user: ScriptedUser) -> None:
+    """Only the trial shows that."""
+    commit_files(user.backlog.shop, {"Makefile": "test:\n\t@true\n"})
+    with pytest.raises(EOFError):
+        await user.start(ALLOW, RUN)
+
+    assert user.saved_check is None
+
+
+@pytest.mark.needs("bwrap")
+async def test_the_first_task_finds_the_agents_downloads(user: ScriptedUser, backlog: Backlog) -> None:
+    """The check does not, and Enter is the only answer that the first start needs."""
+    remember_sandbox(backlog.shop, is_on=True)
+    user.program = ScriptedAgent("touch ~/.cache/package; " + answer(f"test ! -e ~/.cache/package\n{CHECK}"))
+    await backlog.add("cp ~/.cache/package new")
+    await derive_and_work(user, ENTER)
+
+    assert backlog.landed == ["t-1"]
 
 
 async def test_leaving_out_tests_needs_an_explicit_yes(user: ScriptedUser) -> None:
     """A step that the agent does not mention may have tests, and the missing server is named."""
     user.program = ScriptedAgent(answer(run=RUN_STEPS, missing=["postgresql", "x; rm -r ~"]))
     with pytest.raises(EOFError):
-        await user.start(ALLOW, RUN, ENTER)
+        await user.start(ALLOW, ENTER)
     assert user.saved_check is None
+    assert "The check leaves out tests" in user.screen
     assert "cypress-io/github-action (not accounted for)" in user.screen
     assert "lacks postgresql. " in user.screen
 
-    await user.start(ALLOW, RUN, "y")
+    await user.start(ALLOW, RUN)
     assert user.saved_check == CHECK
 
 
@@ -166,7 +204,7 @@ async def test_the_agent_gets_the_failure_of_its_proposal(user: ScriptedUser) ->
     second = f"sed -i.old 1,2d {ANSWER_FOLDER}/check.sh"
     user.program = ScriptedAgent(f"case $(cat) in *42-errors*) {second};; *) {first};; esac")
 
-    await user.start(ALLOW, RUN, RUN, ENTER)
+    await user.start(ALLOW, RUN, RUN)
 
     assert user.saved_check == CHECK
 
@@ -187,21 +225,21 @@ async def test_a_failing_step_is_kept_only_for_a_repair(user: ScriptedUser) -> N
     user.program = ScriptedAgent(script)
 
     assert (await user.start(ALLOW, RUN, "u", may_repair=True)).project.check == FAILING_CHECK
-    assert (await user.start(ALLOW, RUN, ENTER)).project.check == CHECK
+    assert (await user.start(ALLOW, RUN)).project.check == CHECK
 
 
 async def test_the_user_can_ask_for_other_commands(user: ScriptedUser) -> None:
     """After a no, the agent gets what the user wants."""
     user.program = ScriptedAgent(f"case $(cat) in *quicker*) {answer('make test')};; *) {answer()};; esac")
 
-    await user.start(ALLOW, RUN, "n", "a", "make it quicker", RUN, "y")
+    await user.start(ALLOW, "n", "a", "make it quicker", RUN)
 
     assert user.saved_check == "make test"
 
 
-@pytest.mark.parametrize("answers", [("n", "n"), (ALLOW, "n", "n")], ids=["agent", "proposal"])
+@pytest.mark.parametrize("answers", [("n", "n"), (ALLOW, "n")], ids=["agent", "proposal"])
 async def test_nothing_runs_without_a_sandbox_before_a_yes(user: ScriptedUser, answers: tuple[str, ...]) -> None:
-    """After a no, the guess needs one too."""
+    """After a no to the agent, the guess needs one too."""
     commit_files(user.backlog.shop, {"Makefile": "test:\n\ttouch ~/ran\n"})
     user.program = ScriptedAgent(f"touch ~/agent; {answer('touch ~/ran')}")
     with pytest.raises(EOFError):
@@ -221,7 +259,7 @@ async def test_without_terminal_and_sandbox_the_guess_is_used(user: ScriptedUser
     assert "only in the sandbox" in user.screen
     assert "may leave out:\n  Schema is current\n  cypress-io/github-action\n" in user.screen
 
-    await user.start("y", ALLOW, RUN, ENTER)
+    await user.start("y", ALLOW, RUN)
     assert user.saved_check == CHECK
 
 
@@ -236,7 +274,7 @@ async def test_a_program_that_is_no_agent_derives_nothing(user: ScriptedUser, ba
 
 async def test_a_change_of_ci_is_offered_once(user: ScriptedUser, backlog: Backlog) -> None:
     """A newer version of an action is no change. After a no, the new step counts as left out."""
-    await user.start(ALLOW, RUN, ENTER)
+    await user.start(ALLOW, RUN)
     commit_files(backlog.shop, {WORKFLOW: CI.replace("@v6", "@v7")})
     await user.start()
     assert "changed" not in user.screen
@@ -251,13 +289,13 @@ async def test_a_change_of_ci_is_offered_once(user: ScriptedUser, backlog: Backl
 
 async def test_the_agent_starts_from_the_saved_commands(user: ScriptedUser, backlog: Backlog) -> None:
     """So the user's edits outlast a new derivation."""
-    await user.start(ALLOW, RUN, ENTER)
+    await user.start(ALLOW, RUN)
     script = find_script(backlog.shop, CommandRole.CHECK)
     assert script
     script.write_text(f"echo edited\n{CHECK}")
     user.program = ScriptedAgent(f"echo 'echo new' >> {ANSWER_FOLDER}/check.sh")
 
-    await user.start(ALLOW, RUN, "y", check="ask")
+    await user.start(ALLOW, RUN, check="ask")
 
     assert user.saved_check == f"echo edited\n{CHECK}\necho new"
     assert "your saved commands:\n  + echo new\n" in user.screen
@@ -266,7 +304,7 @@ async def test_the_agent_starts_from_the_saved_commands(user: ScriptedUser, back
 
 async def test_typed_commands_end_the_agents_account(user: ScriptedUser) -> None:
     """Its statement was about other commands."""
-    await user.start(ALLOW, RUN, ENTER)
+    await user.start(ALLOW, RUN)
     await derive_and_work(user, check="make test")
 
     await user.start()
@@ -378,7 +416,7 @@ async def test_the_recipe_gives_each_check_a_private_database(
     await backlog.add("echo 'create table price (euros int);' > migrate.sql")
     await backlog.add("touch new")
 
-    await derive_and_work(user, ALLOW, RUN, ENTER)
+    await derive_and_work(user, ALLOW, RUN)
 
     assert backlog.landed == ["t-2"]
     assert not any(map(os.path.exists, (backlog.home / "servers").read_text().split()))
@@ -389,7 +427,7 @@ async def test_a_difference_is_offered_before_the_agent_gets_the_failure(user: S
     commit_files(backlog.shop, {".gitignore": ".env\n", ".env.example": ""})
     (backlog.shop / ".env").touch()
     user.program = ScriptedAgent("echo run >> ~/runs; " + answer(setup="true\ncat .env"))
-    choice = await user.start(ALLOW, RUN, ENTER, ENTER)
+    choice = await user.start(ALLOW, RUN, ENTER)
 
     assert choice.project.setup == "cp .env.example .env\ntrue\ncat .env"
     assert (backlog.home / "runs").read_text() == "run\n"

@@ -102,6 +102,8 @@ async def test_nothing_runs_outside_without_consent(user: ScriptedUser, backlog:
         await user.work(check=NEEDS_PRICES, repair="")
 
     assert "To compare, run it in your own checkout" in user.screen
+    assert "CI=true" in user.screen
+    assert "only if it happens twice" in user.screen
     assert not (backlog.home / ".ran").exists()
     assert not (await backlog.client.call("task.list"))["tasks"]
 
