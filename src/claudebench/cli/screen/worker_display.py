@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from claudebench.client.worker.job import Job
 
 REFRESHES_PER_S = 4
+WITH_REMEDY = frozenset({ProgressKind.REFUSED, ProgressKind.SANDBOX_LIMIT, ProgressKind.KEPT})
+"""Events that end with a command, which must not be cut."""
 
 
 class WorkerDisplay:
@@ -91,11 +93,8 @@ class WorkerDisplay:
 
     def _print_message(self, event: ProgressEvent) -> None:
         """Print an event that belongs to no attempt."""
-        if event.kind in {ProgressKind.REFUSED, ProgressKind.SANDBOX_LIMIT}:  # the remedy at its end must not be cut
-            line = _format_event(event.subject or "", event.label, mask_text(event.text))
-            self._print(line, event, {"subject": event.subject})
-        elif event.subject:
-            self._print(_format_line(event.subject, event), event, {"subject": event.subject})
+        if event.subject or event.kind in WITH_REMEDY:
+            self._print(_format_line(event.subject or "", event), event, {"subject": event.subject})
         elif event.subject is None:
             self._print(mask_text(event.text), event)
         else:  # a summary of the forge
@@ -154,7 +153,8 @@ def _can_redraw() -> bool:
 
 
 def _format_line(subject: str, event: ProgressEvent) -> str:
-    return _format_event(subject, event.label, excerpt(mask_text(event.text).replace("\n", " ")))
+    text = mask_text(event.text).replace("\n", " ")
+    return _format_event(subject, event.label, text if event.kind in WITH_REMEDY else excerpt(text))
 
 
 def _format_event(subject: str, label: str, text: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic
@@ -300,9 +301,11 @@ class MergeQueueRunner:
         else:
             attempt.take_reply(state)
             worktree.save_state()
-            leftovers = await worktree.list_late_edits() or await worktree.remove()
+            leftovers = await worktree.list_late_edits() or await worktree.remove(has_landed=change.is_done)
         if leftovers:
-            text = f"{worktree.path} is kept, because it has {list_names(leftovers)}"
+            path = shlex.quote(str(worktree.path))
+            removal = f"git worktree remove --force {path} && git branch -D {worktree.branch}"
+            text = f"{worktree.path} is kept, because it has {list_names(leftovers)} · to delete it: {removal}"
             attempt.report(ProgressKind.KEPT, text)
         else:
             await attempt.save_metadata(WorkerMetadata(worktree=None))

@@ -28,6 +28,7 @@ from claudebench.client.records.change import CheckResult
 from claudebench.work.git.command import Git, GitError
 from claudebench.work.model import RoundState
 from claudebench.work.programs.eraser import discard
+from claudebench.work.programs.sandbox.caches import SandboxCaches
 from claudebench.work.programs.sandbox.git_view import GitView
 from claudebench.work.programs.sandbox.policy import SandboxAccess
 from claudebench.work.programs.sandbox.sandbox import Sandbox, sandbox_folder
@@ -497,12 +498,14 @@ class WorktreeDirectory:
         possible_secrets = {path for path in included if not self.checkout.is_cache(path)}
         possible_secrets.update(self.record.included)
         self.save(setup="", task_files=task_files, included=sorted(possible_secrets), is_trimmed=False)
+        self.attach()  # `undo_setup` deletes the tools and the sandbox's home
         if self.sandbox:
             self._delete_copies(possible_secrets.difference(included))
         await asyncio.to_thread(self.copy_from_checkout, included)
         result = None
         if project.setup:
-            result = await self.run(CommandRole.SETUP, on_output)
+            with SandboxCaches(self.path.parent).filling() if self.sandbox else nullcontext():
+                result = await self.run(CommandRole.SETUP, on_output)
             self.attach()
         listed = await self.list_files("--modified", "--directory") if result or included else []
         untracked = [file.path for file in listed if file.is_untracked]

@@ -10,16 +10,29 @@ from typing import TYPE_CHECKING
 
 from claudebench.work.programs.eraser import discard
 from claudebench.work.programs.sandbox.sandbox import sandbox_folder
+from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.check_output import read_check_output
 from claudebench.work.worktrees.temporary_folder import delete_temporary_folder
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
+STARTS_AFRESH = b"[ClaudeBench: the setup has failed in a used worktree. It runs again without its earlier files]\n"
+BUILD_FOLDERS = frozenset({"dist", "build"})
 
-async def find_leftovers(files: WorktreeDirectory) -> list[str]:
-    """Return the uncommitted paths that contain something other than caches and the output of setup and check."""
+
+async def find_leftovers(files: WorktreeDirectory, *, has_landed: bool) -> list[str]:
+    """Return the uncommitted paths that contain something other than caches and the output of setup and check.
+
+    Once the sources have landed, the `BUILD_FOLDERS` that the project ignores can be built again too.
+    """
     listed = await files.list_files("--modified", "--directory")
+    if has_landed:
+        ignored = await files.git.run("ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
+        built = {name for name in ignored.split("\0") if name.endswith("/") and Path(name).name in BUILD_FOLDERS}
+        listed = [file for file in listed if file.path not in built]
     leftovers = await asyncio.to_thread(_select_unique, files, listed)
     if (files.path / ".git").is_dir():  # the agent has created a repository of its own
         leftovers.append(".git/")
@@ -28,11 +41,37 @@ async def find_leftovers(files: WorktreeDirectory) -> list[str]:
 
 async def trim(files: WorktreeDirectory) -> None:
     """Delete a worktree's dependencies, caches and build output. The setup runs again if its task comes back."""
+    await undo_setup(files)
+    await asyncio.to_thread(delete_temporary_folder, files.record.temporary_folder)
+    files.save(is_trimmed=True)
+
+
+async def undo_setup(files: WorktreeDirectory) -> None:
+    """Delete what setups and checks have created, so that the next setup starts as in a new worktree."""
     files.attach()
     untracked = [file.path for file in await files.list_files("--directory") if file.is_untracked]
     files.save(setup="", stale_manifests=await files.list_manifests())
+    if files.record.task_files is not None:  # an interrupted setup has not recorded its files
+        files.save(setup_files=await asyncio.to_thread(files.stamp_files, untracked, set(files.record.task_files)))
     await asyncio.to_thread(_delete_reproducible, files, untracked)
-    files.save(is_trimmed=True)
+
+
+async def set_up_again(
+    files: WorktreeDirectory,
+    digest: str,
+    included: list[str],
+    task_files: list[str],
+    on_output: Callable[[bytes], None],
+) -> None:
+    """Run the setup in a used worktree. It is only known to work in a new one, so after a failure it starts afresh."""
+    try:
+        await files.set_up(digest, included, task_files, on_output)
+    except SetupFailed as error:
+        if error.timed_out or any(map(files.has_markers, files.record.stale_manifests)):  # it would fail again
+            raise
+        on_output(STARTS_AFRESH)
+        await undo_setup(files)
+        await files.set_up(digest, included, task_files, on_output)
 
 
 def _select_unique(files: WorktreeDirectory, listed: list[ListedFile]) -> list[str]:
@@ -50,7 +89,6 @@ def _delete_reproducible(files: WorktreeDirectory, untracked: list[str]) -> None
     names = [name for name in names if not name.startswith(repositories)]
     caches = [files.path / name for name in names if files.is_cache(name)]
     discard([*caches, files.tools_dir, sandbox_folder(files.path) / "home"], files.path.parent)
-    delete_temporary_folder(files.record.temporary_folder)
     for name in reversed(names):  # a folder comes after its content
         path = files.path / name
         if name in from_check or files.is_from_setup(name):

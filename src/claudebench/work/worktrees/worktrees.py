@@ -13,6 +13,7 @@ import re
 import socket
 import time
 from contextlib import asynccontextmanager, nullcontext, suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -47,7 +48,7 @@ from claudebench.work.worktrees.directory import (
     select_manifests,
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
-from claudebench.work.worktrees.leftovers import find_leftovers, trim
+from claudebench.work.worktrees.leftovers import find_leftovers, set_up_again, trim, undo_setup
 from claudebench.work.worktrees.personal_instructions import remove_instructions, remove_moved_copies
 from claudebench.work.worktrees.relocation import find_former_path, follow_repository, is_orphan, report_new_path
 from claudebench.work.worktrees.temporary_folder import create_temporary_folder, delete_temporary_folder
@@ -189,6 +190,8 @@ class Worktree:
         if self.state.is_open_to_user:  # after an interrupted setup, any new file can be the user's
             self.files.save(task_files=None)
         snapshot = await self._save_work()
+        if self.files.record.task_files is not None:  # the next setup would take half a package for a whole one
+            await undo_setup(self.files)
         self.state.is_open_to_user |= is_for_user
         if self.files.has_switched_sandbox:  # what a sandbox has installed must not run outside it
             if not self.files.sandbox:
@@ -287,14 +290,14 @@ class Worktree:
         """Return the files of the last conflict that still have markers."""
         return [path for path in self.files.record.conflicts if self.files.has_markers(path)]
 
-    async def remove(self) -> list[str]:
+    async def remove(self, *, has_landed: bool = False) -> list[str]:
         """Delete the worktree and its branch.
 
         If that would lose uncommitted work, delete only what can be created again, and return the work's paths.
         """
         files = self.files
         files.attach()
-        if leftovers := await find_leftovers(files):
+        if leftovers := await find_leftovers(files, has_landed=has_landed):
             await trim(files)
             return leftovers
         await self.delete()
@@ -395,7 +398,8 @@ class Worktree:
             for name in await files.list_uncommitted():
                 task_files += files.task_files_in(name)
         try:
-            await files.set_up(digest, included, task_files or [], self._on_output)
+            set_up = files.set_up if is_untouched else partial(set_up_again, files)
+            await set_up(digest, included, task_files or [], self._on_output)
         except SetupFailed:
             if work == base and not self.is_base_unchecked:  # otherwise the agent may have to fix its own change
                 raise

@@ -488,23 +488,44 @@ async def test_an_interrupted_checkout_is_no_change(shop: Path, monkeypatch: pyt
 
 
 async def test_the_setup_runs_until_it_has_finished_once(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It runs again after a kill and for a changed manifest. What its first half made is no change."""
+    """It runs again after a kill and for a changed manifest. What its first half made is deleted."""
     kill_before_cleanup(monkeypatch)
     runs = shop.parent / "runs"
     started = asyncio.Event()
-    worktrees = await open_worktrees(shop, f"echo >> {runs}; test -e half || {{ touch half; echo half; sleep 600; }}")
+    first_half = "mkdir .venv; touch .venv/broken half; echo half; sleep 600"
+    setup = f"test -e {runs} || {{ echo > {runs}; {first_half}; }}; echo >> {runs}"
+    worktrees = await open_worktrees(shop, setup)
     start = git(shop, "rev-parse", "HEAD")
     killed = asyncio.create_task(worktrees.check_out(TASK, start, lambda _: started.set()).__aenter__())
     await started.wait()
     killed.cancel()
 
     async with check_out(worktrees) as worktree:
-        act(worktree, "touch new; mkdir reports; touch reports/x")
+        act(worktree, "test ! -e half; test ! -e .venv; touch new; mkdir reports; touch reports/x")
     async with check_out(worktrees) as worktree:
         await worktree.update(land(shop, {"other": ""}))
         assert len(runs.read_text()) == 2
         await worktree.update(land(shop, {"web/package.json": "{}"}))
         assert (len(runs.read_text()), await changes(worktree), await worktree.remove()) == (3, ["A new"], ["reports/"])
+
+
+async def test_a_setup_that_works_only_once_starts_afresh(shop: Path) -> None:
+    """If it fails in a used worktree, it runs again without its earlier files, and the agent's files stay."""
+    async with check_out(await open_worktrees(shop, "mkdir .venv vendor && touch vendor/a")) as worktree:
+        act(worktree, 'touch new .venv/old "$TMPDIR/notes"; mkdir reports; touch reports/x')
+        await worktree.update(land(shop, {"uv.lock": ""}))
+
+        assert (worktree.stale_manifests, await changes(worktree)) == ([], ["A new"])
+        act(worktree, 'test ! -e .venv/old; ls .venv vendor/a reports/x "$TMPDIR/notes"')
+
+
+async def test_ignored_build_folders_keep_no_landed_worktree(shop: Path) -> None:
+    """Before the work has landed, they may be its only result."""
+    commit_files(shop, {".gitignore": "dist\n"})
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, "mkdir web/dist; touch web/dist/index.js")
+        assert await worktree.remove() == ["web/dist/"]
+        assert await worktree.remove(has_landed=True) == []
 
 
 async def test_a_failed_setup_stops_only_a_task_without_work(shop: Path) -> None:
@@ -603,6 +624,9 @@ async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, 
     assert (git(shop, "diff", "--name-only", "main", failed["branch"]), empty, landed) == ("new", None, None)
     assert f"{kept['path']} is kept, because it has reports/" in done.out
     assert (shop / kept["path"] / "reports" / "audit.md").exists()
+    removal = done.out.partition("to delete it: ")[2].splitlines()[0]
+    await asyncio.to_thread(subprocess.run, ("sh", "-c", removal), cwd=shop, check=True)
+    assert not (shop / kept["path"]).exists()
 
 
 def rewrite(shop: Path, files: dict[str, str | None]) -> str:

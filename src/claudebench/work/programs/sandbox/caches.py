@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 SANDBOXES = ".sandbox"
+FILLING = "filling-"
 CACHE_BYTES_MAX = 10_000_000_000
 MEASURE_EVERY_S = 24 * 3600  # measuring can take seconds
 
@@ -69,10 +70,25 @@ class SandboxCaches:
 
     @contextmanager
     def in_use(self) -> Iterator[None]:
-        """Keep the caches from being emptied during the block."""
+        """Keep the caches from being emptied during the block. Empty them first if a setup has been killed."""
         self.folder.parent.mkdir(0o700, parents=True, exist_ok=True)
+        with self._lock_file.open("a") as lock:
+            # Each running setup holds the shared lock, so a mark that exists now is that of a killed one.
+            if try_to_lock(lock) and any(self.folder.glob(f"{FILLING}*")):
+                self._empty()
         with open_locked(self._lock_file, shared=True):  # this waits for one rename at most
             yield
+
+    @contextmanager
+    def filling(self) -> Iterator[None]:
+        """Mark the caches while a setup runs. Package managers do not notice an entry that is half written."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        mark = self.folder / f"{FILLING}{uuid4().hex}"
+        mark.touch()
+        try:
+            yield
+        finally:
+            mark.unlink(missing_ok=True)
 
     def trim(self) -> None:
         """Empty the caches if they are too large and not in use."""
@@ -83,8 +99,11 @@ class SandboxCaches:
             return
         with self._lock_file.open("a") as lock:
             if try_to_lock(lock):
-                self._lock_file.write_text(uuid4().hex)
-                discard([self.folder], self._worktrees_dir)
+                self._empty()
+
+    def _empty(self) -> None:
+        self._lock_file.write_text(uuid4().hex)
+        discard([self.folder], self._worktrees_dir)
 
     def _measure(self) -> int:
         size = 0

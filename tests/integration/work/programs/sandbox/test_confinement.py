@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import psutil
 import pytest
+from msgspec.structs import replace
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 from tests.support.sample_tasks import make_task
 
@@ -411,6 +412,21 @@ async def test_large_caches_are_emptied(shop: Path, monkeypatch: pytest.MonkeyPa
             assert worktrees.sandbox_caches.folder.exists()
         worktrees.sandbox_caches.trim()
         assert not worktrees.sandbox_caches.folder.exists()
+
+
+async def test_the_caches_of_a_killed_setup_are_emptied(shop: Path) -> None:
+    """The next setup does not see what it has half written."""
+    worktrees = await open_worktrees(shop, setup="echo package >> ~/.cache/x", check="cat ~/.cache/x")
+    folder = worktrees.sandbox_caches.folder
+    left_by_kill: set[Path] = set()
+    async with worktrees.lock_check_worktree() as files:
+        await files.move_to("main", base="main")
+        files.project = replace(files.project, setup="echo half | tee ~/.cache/x")
+        await files.set_up("", [], [], lambda _: left_by_kill.update(folder.glob(f"{caches.FILLING}*")))
+    for mark in left_by_kill:
+        mark.touch()
+
+    assert (await worktrees.run_check("main")).output == "package"
 
 
 def test_unusable_paths_are_refused(shop: Path) -> None:
