@@ -283,7 +283,9 @@ def _unknown_method(method: str) -> UnknownCommand:
 async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Json:
     # Registers a session that sends no hooks, so that `session.list` shows that it is not guarded.
     clues = _find_clues(params.meta, headers)
-    if clues.agent != "opencode":  # its process can serve many repositories, and only our plugin adds these tools
+    # OpenCode's process can serve many repositories, and only our plugin adds these tools.
+    # Codex sends no hook before the first prompt, and its daemon outlives the terminal, so a connection proves nothing.
+    if clues.agent not in {"opencode", "codex"}:
         await _find_session(access, clues)
     commands = access.dispatcher.registry.tools.values()
     if not _own_task(access, headers):

@@ -79,6 +79,16 @@ async def test_a_session_without_hooks_is_not_guarded(asking: RawClient) -> None
     assert len(await listed(asking)) == 1
 
 
+async def test_codex_without_a_prompt_is_no_session(asking: RawClient) -> None:
+    """It connects to the tools long before its first hook, so that is no sign of a missing guard."""
+    async with agent_process() as process:
+        request = {"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {}}
+        headers = {"claudebench-agent": "codex", "claudebench-pids": str(process.pid)}
+        await asking.post(asking.path.replace("/rpc", "/mcp"), json.dumps(request).encode(), headers)
+
+        assert not await listed(asking)
+
+
 async def test_people_are_not_reported_as_unguarded(asking: RawClient) -> None:
     """A user who takes a task in a terminal is listed like a session, and needs no guard."""
     request = {"jsonrpc": "2.0", "id": 1, "method": "session.next_task", "params": {}}

@@ -200,5 +200,5 @@ def _describe_missing_hooks(session: SessionInfo, *, has_called_tool: bool) -> P
         return None
     if has_called_tool:
         return gap(reason=NO_HOOKS, remedy="run claudebench doctor")
-    # Agents connect when they start, but Codex and Copilot send their first hook with the first prompt.
+    # Agents connect when they start, but Copilot sends its first hook with the first prompt.
     return gap(reason=NO_HOOK_YET, remedy="if it has had a prompt, run claudebench doctor", is_expected=True)
