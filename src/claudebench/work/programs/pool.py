@@ -187,7 +187,8 @@ class ProgramPool:
             delay_s = 0 if self._queue_pause_reason else min(state.delay_s for state in candidates)
             if (delay_s or chosen) and self._task_loop:
                 self._task_loop.become_patient()  # the worker has delayed the task, so it must not end without it
-            raise Paused("; ".join(self.reasons), delay_s)
+            reasons = [self._queue_pause_reason, *(state.reason for state in candidates)]
+            raise Paused("; ".join(filter(None, reasons)), delay_s)
         matching = [state for state in usable if state.program.name == preferred]
         # Another model of the same agent can still resume the conversation.
         same_agent = [state for state in usable if is_same_agent(state.program.name, preferred)]

@@ -14,6 +14,7 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.support.sample_tasks import make_job
 
+from claudebench.base.agent_choice import parse_agent
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.worker import stop_policy, task_loop
 from claudebench.client.worker.job import FailTask, Job, Paused
@@ -166,6 +167,20 @@ async def test_another_agent_works_during_an_outage(api: AsyncClient) -> None:
     assert worker.events == [
         "claude is paused until its vendor answers again: 503 · Tasks keep their attempts; codex continues"
     ]
+
+
+async def test_a_release_names_only_the_tasks_agent(api: AsyncClient) -> None:
+    """If it has chosen an agent, only that agent's pause is the reason for its release."""
+    programs = [Program([name]) for name in ("claude", "codex")]
+    programs[1].choice = parse_agent("codex")
+    programs_pool = ProgramPool(programs, api, lambda _: None)
+    for program in programs:
+        programs_pool.pause(program, "down")
+
+    with pytest.raises(Paused) as release, programs_pool.use(chosen="codex"):
+        pass
+
+    assert release.value.reason == "codex is paused: down"
 
 
 async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: WallClock) -> None:
