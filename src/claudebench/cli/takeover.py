@@ -22,12 +22,14 @@ from claudebench.cli import output
 from claudebench.cli.caller import worktree_prefix
 from claudebench.cli.review.steps import ReviewProgress, announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
+from claudebench.cli.task_listing import print_obstacle
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.client.async_client import AsyncClient
 from claudebench.client.typed_calls import as_async
 from claudebench.client.worker.job import FailTask
 from claudebench.client.worker.outcome import log
 from claudebench.errors import Conflict, SettingsError, count_noun
+from claudebench.work.background_runs import recall_work_command
 from claudebench.work.git.command import GitError
 from claudebench.work.git.failures import explain_failure
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -227,7 +229,7 @@ class TerminalTakeover:
             explanation = self._client.task.why(self._task_id).explanation
             output.print_text(f"{self._task_id} is submitted, but not completed. {explanation}")
             if task.status == "pending":
-                output.print_note("A worker continues from here. If none is running: claudebench work")
+                output.print_note(f"A worker continues from here. If none is running: {recall_work_command()}")
             return 1
         if read_metadata(task).worktree:
             output.print_note(f"To land any later edits, too: claudebench task takeover {self._task_id} --submit")
@@ -236,7 +238,9 @@ class TerminalTakeover:
         else:
             output.print_note("To read and merge it: claudebench review --web")
         if dependents:
-            output.print_note(f"{list_names(dependents)} can build on it. If no worker is running: claudebench work")
+            output.print_note(
+                f"{list_names(dependents)} can build on it. If no worker is running: {recall_work_command()}"
+            )
         if not self._started_in.exists():
             output.print_note(f"The worktree is removed. Your checkout is {Path.cwd()}")
         return 0
@@ -265,7 +269,7 @@ def hand_back(client: TerminalClient, task_id: str, note: str) -> None:
     """Return a task to the agents, and print what happens next."""
     hold.hand_back(client, task_id, note)
     output.print_text(f"{task_id} is handed back. An agent continues with your edits as soon as a worker is free.")
-    output.print_note("If none is running: claudebench work")
+    print_obstacle(client, task_id)
 
 
 def complete_without_work(client: TerminalClient, task_id: str, note: str) -> dict[str, Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.cli import output
 from claudebench.client.generated.types import SessionTodos, Task, TaskPage
 
 if TYPE_CHECKING:
@@ -34,18 +35,32 @@ def describe_changes(client: TerminalClient, tasks: Sequence[Task]) -> dict[str,
     """Return the words for the status of each task's change, by id. The tasks are in the client's workspace.
 
     A task is left out if it has neither a change nor a question, or if its own status says as much.
+    The status of a task that has been sent back meanwhile is corrected in place.
     """
     tasks = [task for task in tasks if task.epoch or task.question]  # the others have never been claimed
     if not tasks:
         return {}
     from claudebench.work.review.items import read_item
+    from claudebench.work.review.status import is_sent_back
 
     records: dict[str, ChangeRecord] = {}
     for start in range(0, len(tasks), IDS_PER_CALL):
         ids = [task.id for task in tasks[start : start + IDS_PER_CALL]]
         records |= {record.task_id: record for record in client.change.list(ids=ids).changes}
+    for task in tasks:
+        if task.status == "completed" and task.id in records and is_sent_back(records[task.id]):
+            task.status = client.task.get(task.id).status  # sending it back has reopened it, after it was read
     items = [read_item(task, records.get(task.id)) for task in tasks if task.id in records or task.question]
     return {item.id: item.label_beside_task for item in items if item.label_beside_task}
+
+
+def print_obstacle(client: TerminalClient, task_id: str) -> None:
+    """If a pending task does not start by itself, print why, and the command that lets it."""
+    why = client.task.why(task_id)
+    if why.status == "pending" and why.next_step and why.reason != "capacity":  # a busy worker takes it later
+        from claudebench.work.background_runs import recall_work_command
+
+        output.print_note(f"{why.explanation} To continue, type: {recall_work_command(why.next_step)}")
 
 
 def describe_listed_changes(

@@ -110,6 +110,8 @@ async def test_every_task_command_works(shell: Shell, form: str) -> None:
             assert expected.items() <= json.loads(result.out).items(), step
         elif command == "create":
             assert result.out == "t-1\n"
+        elif command == "retry":
+            assert result.out == "t-1 is back in the queue.\n"
         else:
             assert not [line for line in _as_lines(expected) if f"{line}\n" not in result.out], step
 

@@ -290,9 +290,11 @@ def describe_created(task: Task, workspace: str) -> str:
     created = f"Created {task.id} in {workspace}." if workspace else f"Created {task.id}."
     if task.type:
         return f"{created} A worker with the function {task.type} takes it."
+    from claudebench.work.background_runs import recall_work_command
+
     if task.agent:
-        return f"{created} To have {task.agent} do it, type `claudebench work`."
-    return f'{created} To have it done, type `claudebench work`, or write to an agent: "take the next task"'
+        return f"{created} To have {task.agent} do it, type `{recall_work_command()}`."
+    return f'{created} To have it done, type `{recall_work_command()}`, or write to an agent: "take the next task"'
 
 
 def print_task_with_change(client: TerminalClient, task: Task) -> None:
@@ -390,7 +392,9 @@ def print_explanation(answer: TaskExplanation, change: str = "") -> None:
     if pull := answer.pull_request:
         output.print_text(f"Pull request: {_describe_pull_request(pull)}")
     if answer.next_step:
-        output.print_note(f"Try: {answer.next_step}")
+        from claudebench.work.background_runs import recall_work_command
+
+        output.print_note(f"Try: {recall_work_command(answer.next_step)}")
 
 
 def print_history(answer: TaskHistory) -> None:
@@ -425,12 +429,21 @@ def print_finished(answer: FinishedTask) -> None:
     output.print_note("To take another task: claudebench task next")
 
 
-def print_answered(task: Task) -> None:
+def print_answered(client: TerminalClient, task: Task) -> None:
+    from claudebench.cli.task_listing import print_obstacle
+
     if task.status == "completed":
         output.print_text(f"{task.id} is completed.")
     else:
         output.print_text(f"{task.id} continues with your answer as soon as a worker is free.")
-        output.print_note("If none is running: claudebench work")
+        print_obstacle(client, task.id)
+
+
+def print_retried(client: TerminalClient, task: Task) -> None:
+    from claudebench.cli.task_listing import print_obstacle
+
+    output.print_text(f"{task.id} is back in the queue.")
+    print_obstacle(client, task.id)
 
 
 app = create_group("task", "claudebench task list --status pending")
@@ -530,7 +543,7 @@ add_commands(
         arguments=("id", "text"),
         joins_words=True,
         hidden=("withoutWork",),
-        show=print_answered,
+        show_with_client=print_answered,
     ),
     RequestCommand(
         name="update",
@@ -560,10 +573,12 @@ add_commands(
         name="retry",
         command="task.retry",
         request_type=f"{MODEL}:TaskRetryRequest",
+        result_type=lambda: results.Task,
         help="Return a finished task to the queue. If its change was merged, a worker restores it. "
-        "A dead letter needs the operator's or a member's token.",
-        example="claudebench task retry t-1 --token-file ~/.local/share/claudebench/token",
+        "A dead letter needs your confirmation on a terminal, or your token.",
+        example="claudebench task retry t-1",
         arguments=("id",),
+        show_with_client=print_retried,
     ),
     RequestCommand(
         name="cancel",

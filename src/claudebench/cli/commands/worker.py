@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import contextmanager
+import shlex
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -16,6 +17,7 @@ from claudebench.base.machine.forge_tokens import withhold_tokens
 from claudebench.base.machine.lock_file import describe_old_server
 from claudebench.base.machine.membership import find_membership
 from claudebench.base.machine.project import follow_move, load_sandbox_settings
+from claudebench.base.secrets.redaction import mask_text
 from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace, require_user, worktree_prefix
@@ -28,6 +30,7 @@ from claudebench.cli.screen.project_dialogue import TerminalDialogue
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
+from claudebench.work.background_runs import find_run_folder
 from claudebench.work.git.command import GitError
 from claudebench.work.git.failures import explain_failure
 from claudebench.work.presets.unattended import (
@@ -40,7 +43,6 @@ from claudebench.work.presets.unattended import (
 from claudebench.work.programs.program import CannotConfine, Unguarded
 from claudebench.work.programs.sandbox.server_route import ServerOpenToSandbox, connect_sandboxes
 from claudebench.work.progress import ProgressEvent, ProgressKind
-from claudebench.work.runner.background_runs import find_run_folder
 from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions, require_confirmed
 from claudebench.work.runner.project.sandbox_choice import (
     SANDBOX_OFF,
@@ -63,6 +65,8 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 OPEN_PULL_REQUESTS_MAX = 5
+UNREPEATED_OPTIONS = frozenset({"setup", "check", "parallel_checks", "sandbox", "target", "remote", "repair", "json"})
+"""The options of `work` that are saved with the project, or concern only one run."""
 
 
 class WorkerOptions(NamedTuple):
@@ -284,10 +288,28 @@ def _run_backlog(
     prefix = worktree_prefix(client.workspace, plan.agent_names)
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs, forge)
     plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice, forge=forge)
+    if not worker_options.is_for_agent:  # the user has not chosen an agent's options
+        _record_start(click.get_current_context())
     if detached:
         plan = replace(plan, name="background", is_background=True)
         return _start(client, plan, detached.display, detached)
     return _start(client, plan, WorkerDisplay(json=worker_options.json))
+
+
+def _record_start(context: click.Context) -> None:
+    """Remember the command line that repeats this run, for all later advice to start work."""
+    words = ["claudebench", "work"]
+    for name, value in context.params.items():
+        is_typed = context.get_parameter_source(name) is click.ParameterSource.COMMANDLINE
+        if not is_typed or name in UNREPEATED_OPTIONS or name == "command":
+            continue
+        option = next(parameter.opts[0] for parameter in context.command.params if parameter.name == name)
+        for item in value if isinstance(value, tuple) else (value,):
+            words += [option] if item is True else [option, str(item)]
+    if program := context.params["command"]:
+        words += ["--", *program]
+    with suppress(OSError, SettingsError):  # the run does not need it
+        find_run_folder(load().data_dir).record_start(mask_text(shlex.join(words)))
 
 
 @click.command(

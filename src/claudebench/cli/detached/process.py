@@ -39,7 +39,7 @@ from claudebench.client.worker.outcome import log as worker_log
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.telemetry.timestamps import now
 from claudebench.errors import ClaudeBenchError
-from claudebench.work.runner.background_runs import (
+from claudebench.work.background_runs import (
     LOG_COMMAND,
     STOP_COMMAND,
     BackgroundRun,

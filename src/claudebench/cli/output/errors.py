@@ -38,8 +38,8 @@ NOT_FOUND = 4
 CONFLICT = 5
 EXIT_CODES = {InvalidParams: USAGE, NotFound: NOT_FOUND, UnknownCommand: NOT_FOUND, Conflict: CONFLICT, Stale: CONFLICT}
 TOKEN_HINTS: dict[ErrorSubject, str] = {
-    "token": "pass a token with --token-file or CLAUDEBENCH_TOKEN; the operator token is DATA_DIR/token",
-    "operator_token": "pass it with --token-file DATA_DIR/token",
+    "token": "pass a token with --token-file or CLAUDEBENCH_TOKEN; the operator token is in {}",
+    "operator_token": "pass it with --token-file {}",
 }
 # The MCP tools that server messages mention, and the equivalent commands.
 TOOL_COMMANDS = {
@@ -187,7 +187,7 @@ def _find_hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:
         case Conflict() if "status" in data or "assignedTo" in data:
             hint = "show the task with: claudebench task get ID"
         case Unauthorized() if not find_membership():  # a member has no other token
-            hint = TOKEN_HINTS.get(about, "")
+            hint = TOKEN_HINTS.get(about, "").format(_find_token_file())
         # The messages of the next two errors state when to retry.
         case RateLimited() if data.get("reason") == "rate":
             hint = "the limits are in: claudebench server limit list"
@@ -203,3 +203,9 @@ def format_issue(issue: dict[str, str]) -> str:
     path = f"{issue['path']}: " if issue["path"] else ""
     suggestion = f" (did you mean {issue['nearest']}?)" if "nearest" in issue else ""
     return f"{path}{issue['message']}{suggestion}"
+
+
+def _find_token_file() -> Path:
+    from claudebench.base.settings import load
+
+    return load().data_dir / "token"

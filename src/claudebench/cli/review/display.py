@@ -15,7 +15,8 @@ from claudebench.cli.caller import default_workspace
 from claudebench.cli.review import git_programs
 from claudebench.client.records.change import CheckResult, CodeChange
 from claudebench.errors import count_noun
-from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, excerpt_output
+from claudebench.work.background_runs import describe_lost_run, recall_work_command
+from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, WORK_COMMAND, excerpt_output
 from claudebench.work.programs.program import last_line
 from claudebench.work.review.diff.model import SIGNS
 from claudebench.work.review.diff.parser import FILE_START
@@ -76,6 +77,8 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     if usage := describe_usage(overview.usage or {}):
         headline.append(usage)
     yield "file", " · ".join(headline) or "Nothing waits for review."
+    if lost_run := describe_lost_run():
+        yield "warning", lost_run
     for note in overview.ci_notes:
         yield "warning", output.format_cell(note)
     for reason in overview.pauses:
@@ -148,13 +151,14 @@ def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line
         commands += [command for command in offered if command not in commands]
     is_idle = all(item.task_status != "in_progress" for item in overview.tasks)
     waiting = [item for item in overview.tasks if item.status in {ChangeStatus.SENT_BACK, ChangeStatus.NOT_FINISHED}]
-    if is_idle and any(item.task_status == "pending" and not item.is_for_pull_request for item in waiting):
-        commands.append("work")
     if not all(_has_row(item) for item in overview.tasks):
         commands.append("task list")
     option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"
-    if commands:
-        yield "same", "\nNext:" + "".join(f"\n  claudebench {command}{option}" for command in commands)
+    lines = [f"claudebench {command}{option}" for command in commands]
+    if is_idle and any(item.task_status == "pending" and not item.is_for_pull_request for item in waiting):
+        lines.append(recall_work_command(f"{WORK_COMMAND}{option}"))
+    if lines:
+        yield "same", "\nNext:" + "".join(f"\n  {line}" for line in lines)
 
 
 def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[Line]:

@@ -8,8 +8,9 @@ from claudebench.cli.output import with_workspace
 from claudebench.cli.review.display import shorten
 from claudebench.client.records.change import ChangeState, LineComment
 from claudebench.errors import count_noun
+from claudebench.work.background_runs import recall_work_command
 from claudebench.work.forge.links import PULL_REQUESTS_COMMAND
-from claudebench.work.model import LANDED, list_names
+from claudebench.work.model import LANDED, WORK_COMMAND, list_names
 from claudebench.work.review.decisions import list_affected
 
 if TYPE_CHECKING:
@@ -35,7 +36,8 @@ def describe_allowance(allowance: ReviewAllowance) -> Iterator[str]:
     if allowance.is_taken_over:
         yield with_workspace(f"To land it, type: claudebench task takeover {allowance.id} --submit")
     else:
-        command = PULL_REQUESTS_COMMAND if allowance.is_for_pull_request else "claudebench work"
+        command = PULL_REQUESTS_COMMAND if allowance.is_for_pull_request else WORK_COMMAND
+        command = recall_work_command(command)
         yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: {command}")
 
 
@@ -78,7 +80,7 @@ def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
     for task in rejection.dependents:
         yield f"{task.id} depends on it, and waits for the revision: {shorten(task.text)}"
     if rejection.obstacle:
-        yield with_workspace(f"{rejection.obstacle} To continue, type: {rejection.next_step}")
+        yield with_workspace(f"{rejection.obstacle} To continue, type: {recall_work_command(rejection.next_step)}")
 
 
 def warn_of_drop(forecast: DropForecast) -> Iterator[str]:

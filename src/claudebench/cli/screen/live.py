@@ -63,7 +63,7 @@ def run(url: str, token_file: Path | None, *, json: bool) -> None:
         page = read_sessions(client)
         output.print_table(page.columns, page.rows)
         status = read_status_lines(client)
-        for hint in (*status.alerts, *page.hints, *status.notes):
+        for hint in (*status.alerts, *page.alerts, *page.hints, *status.notes):
             output.print_note(hint)
 
 

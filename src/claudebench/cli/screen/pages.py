@@ -33,6 +33,7 @@ NOT_GUARDED = "not guarded"
 HAS_QUESTION = "has a question for you"
 WORKSPACES_READ = 10  # each takes two calls
 TASKS_READ = 50
+ASKING_READ = 100  # the most that `problem.list` returns
 ALERTS_PER_KIND_MAX = 3  # for destructive calls, and for tasks with a question
 QUESTION_CHARACTERS = 120
 FIRST_STEPS = (
@@ -47,7 +48,7 @@ FIRST_STEPS = (
 )
 OPEN_AGENT = (
     "No agent is running, and tasks are waiting.",
-    "To have them done, type in the repository: claudebench work",
+    "To have them done, type in the repository: {work}",
     'Or open an agent there, and write: "take the next task".',
     "To see why a task waits: claudebench task why ID --workspace NAME",
 )
@@ -98,6 +99,9 @@ def read_identity(client: TerminalClient) -> Identity:
 
 def read_sessions(client: TerminalClient) -> ScreenPage:
     """Return the page of running sessions. The user's own terminal sessions appear only while they hold a task."""
+    from claudebench.base.settings import load
+    from claudebench.work.background_runs import list_runs, recall_work_command
+
     all_sessions = client.session.list(all_workspaces=True).sessions
     running = (session for session in all_sessions if session.state != "ended")
     sessions = [session for session in running if session.agent != current_user_name() or session.task]
@@ -116,23 +120,19 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
     # Unless a background run takes the tasks, suggest a next step if no agent is running,
     # none has a task, or one is not guarded.
     hints: list[str] = []
-    if runs := _describe_background_runs():
-        hints += runs
+    runs = list_runs(load().data_dir)
+    if live_runs := [run for run in runs if not run.has_ended]:
+        hints += [run.describe() for run in live_runs]
     elif not sessions:
-        hints += OPEN_AGENT if _read_open_tasks(client) else FIRST_STEPS
+        steps = OPEN_AGENT if _read_open_tasks(client) else FIRST_STEPS
+        hints += [step.format(work=recall_work_command()) for step in steps]
     elif not any(session.task for session in sessions):
         hints += TASKS_WAIT if _read_open_tasks(client) else NO_TASKS
     if not all(session.guarded for session in sessions):
         hints += UNGUARDED
     columns = ("session", "workspace", "task", "activity")
-    return ScreenPage(columns, rows, hints, _describe_deadlocks(sessions), alarming_rows=alarming_rows)
-
-
-def _describe_background_runs() -> list[str]:
-    from claudebench.base.settings import load
-    from claudebench.work.runner.background_runs import list_runs
-
-    return [run.describe() for run in list_runs(load().data_dir) if not run.has_ended]
+    alerts = [run.describe() for run in runs if run.was_cut_short] + _describe_deadlocks(sessions)
+    return ScreenPage(columns, rows, hints, alerts, alarming_rows=alarming_rows)
 
 
 def _describe_deadlocks(sessions: Iterable[SessionInfo]) -> list[str]:
@@ -190,14 +190,20 @@ def read_tasks(client: TerminalClient) -> ScreenPage:
     """Return the page of open tasks. The last column shows who has a task, or else its state."""
     tasks = _read_open_tasks(client)
     names = short_names(client, [workspace for workspace, _ in tasks])
-    rows = [(task.id, names[workspace], task.text, task.assigned_to or _state(task)) for workspace, task in tasks]
+    questions = _read_question_words(client) if any(task.question for _, task in tasks) else {}
+    rows = []
+    for workspace, task in tasks:
+        state = task.assigned_to or questions.get((workspace, task.id), task.status)
+        rows.append((task.id, names[workspace], task.text, state))
     return ScreenPage(("task", "workspace", "text", "assigned to"), rows, [] if rows else [*NO_TASKS])
 
 
-def _state(task: Task) -> str:
-    from claudebench.work.review.status import derive_question_status
+def _read_question_words(client: TerminalClient) -> dict[tuple[str, str], str]:
+    """Return the status of each task that waits for the user, by workspace and id."""
+    from claudebench.work.review.status import ChangeStatus
 
-    return derive_question_status(task.question.kind).words if task.question else task.status
+    asking = read_problems(client, limit=ASKING_READ).asking
+    return {(task.workspace, task.id): ChangeStatus(task.status).words for task in asking}
 
 
 def read_files(client: TerminalClient) -> ScreenPage:
@@ -267,8 +273,6 @@ def read_problems(client: TerminalClient, *, limit: int) -> Problems:
 def read_status_lines(client: TerminalClient) -> StatusLines:
     """Return the lines on lost work, halts, gaps in protection, paused workers, questions, and waiting changes."""
     problems = read_problems(client, limit=ALERTS_PER_KIND_MAX)
-    own_member = read_identity(client).member if problems.asking else ""
-    asking_tasks = [task for task in problems.asking[:ALERTS_PER_KIND_MAX] if task.member == own_member]
     alerts = []
     if loss := problems.loss:
         alerts.append(loss)
@@ -277,7 +281,7 @@ def read_status_lines(client: TerminalClient) -> StatusLines:
     gaps = describe_unprotected(client, problems)
     alerts += gaps.alerts
     alerts += map(describe_pause, problems.pauses)
-    alerts += map(_describe_task_question, asking_tasks)
+    alerts += describe_task_questions(client, problems)
     return StatusLines(alerts + describe_reviews(client, problems), gaps.notes)
 
 
@@ -340,6 +344,13 @@ def describe_pause(pause: WorkerPause) -> str:
     return f"{pause.instance_id}: {pause.reason}; to try now: claudebench resume"
 
 
+def describe_task_questions(client: TerminalClient, problems: Problems) -> list[str]:
+    """Return a line for the first tasks that wait for the user's answer."""
+    own_member = read_identity(client).member if problems.asking else ""
+    own_tasks = [task for task in problems.asking if task.member == own_member]
+    return [_describe_task_question(task) for task in own_tasks[:ALERTS_PER_KIND_MAX]]
+
+
 def _describe_task_question(task: AskingTask) -> str:
     from claudebench.work.review.status import ChangeStatus, choose_taking_command
 
@@ -353,6 +364,8 @@ def _describe_task_question(task: AskingTask) -> str:
         return f"{task_id} has used up its budget; to continue: claudebench budget raise {task_id} {option}"
     text = shorten(task.question.text, QUESTION_CHARACTERS, placeholder=" …")
     status = ChangeStatus(task.status)
+    if status is ChangeStatus.STOPPED:
+        return f"{task_id} is {status.words}: {text}; to read it in its repository: claudebench review {task_id}"
     if status.is_unfinished:
         taking = choose_taking_command(has_work=bool(task.has_work)).format(id=task_id)
         return (

@@ -32,7 +32,7 @@ from claudebench.cli.parsing.options import data_dir_option, example, json_optio
 from claudebench.client.address import find_own_server, on_loopback
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
-from claudebench.work.runner.background_runs import list_runs, stop_runs
+from claudebench.work.background_runs import list_runs, stop_runs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -215,9 +215,11 @@ class NeededAttention(NamedTuple):
     pauses: list[str]
     reviews: list[str]
     loss: str
+    asking: list[str]
 
     def to_json(self) -> dict[str, Any]:
         optional = {"unprotected": self.unprotected, "pauses": self.pauses, "reviews": self.reviews, "loss": self.loss}
+        optional["asking"] = self.asking
         return {**self.halts.json, **self.questions.json, **{name: value for name, value in optional.items() if value}}
 
 
@@ -306,19 +308,20 @@ def _describe_missing_target() -> str:
 def _read_attention(url: str) -> NeededAttention | None:
     """Return what needs the user, or None after an error."""
     from claudebench.cli.client import connect
-    from claudebench.cli.screen.pages import describe_pause, describe_reviews, describe_unprotected, read_problems
+    from claudebench.cli.screen import pages
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
         halts = client.fetch(lambda server: server.agent.list_halts())
         questions = client.fetch(lambda server: server.approval.list(all_workspaces=True))
-        problems = read_problems(client, limit=1)
-        reviews = describe_reviews(client, problems)
-        unprotected = describe_unprotected(client, problems).alerts
+        problems = pages.read_problems(client, limit=pages.ALERTS_PER_KIND_MAX)
+        asking = pages.describe_task_questions(client, problems)
+        reviews = pages.describe_reviews(client, problems)
+        unprotected = pages.describe_unprotected(client, problems).alerts
     except ClaudeBenchError:
         return None
-    pauses = [describe_pause(pause) for pause in problems.pauses]
-    return NeededAttention(halts, questions, unprotected, pauses, reviews, problems.loss)
+    pauses = [pages.describe_pause(pause) for pause in problems.pauses]
+    return NeededAttention(halts, questions, unprotected, pauses, reviews, problems.loss, asking)
 
 
 def _print_attention(attention: NeededAttention) -> None:
@@ -335,7 +338,7 @@ def _print_attention(attention: NeededAttention) -> None:
         output.print_text(
             f"{len(questions)} {noun} for your answer (the oldest for {oldest}): claudebench approval watch"
         )
-    for line in (*attention.unprotected, *attention.pauses, *attention.reviews):
+    for line in (*attention.unprotected, *attention.pauses, *attention.asking, *attention.reviews):
         output.print_text(line)
 
 

@@ -42,7 +42,7 @@ from claudebench.cli.setup import background, restart, user_service
 from claudebench.client.address import find_own_server, read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError, TimedOut, Unauthorized, Unavailable, UnknownCommand
-from claudebench.work.runner.background_runs import stop_runs
+from claudebench.work.background_runs import stop_runs
 
 if TYPE_CHECKING:
     from claudebench.agents.doctor.checks import AgentCheck

@@ -18,7 +18,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.options import data_dir_option, example, json_option
 from claudebench.cli.setup.background import POLL_S
 from claudebench.errors import NotFound
-from claudebench.work.runner.background_runs import find_run_folder
+from claudebench.work.background_runs import find_run_folder
 
 if TYPE_CHECKING:
     from collections.abc import Generator

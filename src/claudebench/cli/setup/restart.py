@@ -32,7 +32,7 @@ from claudebench.cli.setup import background, user_service
 from claudebench.client.address import on_loopback, read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
-from claudebench.work.runner.background_runs import STOP_COMMAND, list_runs
+from claudebench.work.background_runs import STOP_COMMAND, list_runs
 
 if TYPE_CHECKING:
     from claudebench.agents.doctor.supported import Agent

@@ -16,6 +16,7 @@ from claudebench.client.records.change import ChangeRecord, change_id_of
 from claudebench.client.typed_calls import as_async, prepare
 from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
+from claudebench.work.background_runs import recall_work_command
 from claudebench.work.forge.links import find_unattended
 from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.builds_on import BuildGraph
@@ -260,7 +261,7 @@ async def _build_overview(client: Client, series: ReviewedSeries | None, items: 
     # A dropped change is not listed, but its pull request stays open until a worker closes it.
     pull_requests = await PullRequestRecords(server).list_active(writable=True)
     if unattended := await find_unattended(server, pull_requests):
-        overview.unattended = unattended.describe()
+        overview.unattended = unattended._replace(command=recall_work_command(unattended.command)).describe()
     if series and series.view.tips.landed:
         check = await series.landing.checks.find_pass(series.view.tips.landed)
         overview.check = "passed" if check and check.state == "passed" else "unchecked"

@@ -15,7 +15,7 @@ from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.forge.links import link_pull_request
 from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
-from claudebench.work.model import TAKEN_OVER
+from claudebench.work.model import TAKEN_OVER, list_names
 from claudebench.work.progress import Emit, ProgressEvent, ProgressKind
 from claudebench.work.review.status import ChangeStatus
 from claudebench.work.review.waiting import ChangeGroup, MissingAgentQueue, RunSummary, count_waiting
@@ -114,12 +114,22 @@ class RunEndReporter:
         self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{headline}: {summary.describe(is_in_background=self._stays)}"))
         if pull_requests and not self._keeps_polling:
             await self._show_pull_requests(pull_requests)
+        elif not unserved and not self._keeps_polling:
+            await self._show_pending()
         for tasks in unserved:
             self._emit(ProgressEvent(ProgressKind.SUMMARY, f"{tasks.describe()}; type: {tasks.command}"))
         self._has_reported = True
         if self._worked_s == worked_s:
             self._worked_s = None
             self._began_s = monotonic()
+
+    async def _show_pending(self) -> None:
+        """Name the tasks that are left, such as blocked ones. The headline counts those that have a question."""
+        page = await self._client.task.list(status="pending", order="asc", limit=TASKS_MAX, timeout_s=REPLY_WITHIN_S)
+        left = [task.id for task in page.tasks if self._is_own(task.member) and not task.question and not task.type]
+        if left:
+            text = f"not finished: {list_names(left)}; to see why: claudebench task why {left[0]}"
+            self._emit(ProgressEvent(ProgressKind.SUMMARY, text))
 
     async def _show_pull_requests(self, records: list[PullRequestRecord]) -> None:
         tasks = await read_open_tasks(self._client)

@@ -277,12 +277,13 @@ def _derive_unfinished(task: TaskFacts, change: ChangeRecord | None) -> ChangeSt
             return ChangeStatus.CHECKING
         if change.is_in_repair:
             return ChangeStatus.REPAIRING
-    if change and _is_sent_back(change):
+    if change and is_sent_back(change):
         return ChangeStatus.SENT_BACK
     return ChangeStatus.WORKING if is_running else ChangeStatus.NOT_FINISHED
 
 
-def _is_sent_back(change: ChangeRecord) -> bool:
+def is_sent_back(change: ChangeRecord) -> bool:
+    """Return whether a change has returned to its agent."""
     if change.state is ChangeState.DROPPED:  # its task was retried, and starts afresh
         return False
     return change.awaits_revision or change.state is ChangeState.EVICTED
@@ -292,7 +293,7 @@ def _derive_ended(task: TaskFacts | None, change: ChangeRecord | None) -> Change
     """Return the status of a change whose task is completed, cancelled or gone."""
     state = change.state if change else None
     delivery = task.delivery if task else TaskDelivery.UNKNOWN
-    if change and change.is_in_series and _is_sent_back(change):
+    if change and change.is_in_series and is_sent_back(change):
         return ChangeStatus.SENT_BACK
     if state is ChangeState.PROBABLY_MERGED:
         return ChangeStatus.PROBABLY_MERGED

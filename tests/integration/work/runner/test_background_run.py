@@ -256,6 +256,32 @@ async def test_a_killed_run_is_shown_as_ended(shop: BackgroundShop) -> None:
     assert await shop.start() != pid
 
 
+async def test_advice_repeats_the_command_of_a_killed_run(shop: BackgroundShop) -> None:
+    """The home screen and review report its end until the next run, and name its options, except saved ones."""
+    address = shop.backlog.address
+    os.kill(await shop.start("--agents", "2"), signal.SIGKILL)
+    await shop.wait_for_state("killed")
+    await shop.backlog.add("true")
+    command = shlex.join(("claudebench", "work", "--detach", "--agents", "2", *address, *shop.backlog.program))
+
+    home = (await shop.run(*address[:2])).err
+    review = (await shop.run("review", *address)).out
+
+    for screen in (home, review):
+        assert "has ended, because its process was killed · it was last active on " in screen
+        assert screen.count(command) == 2, screen
+    await shop.run("work", "--until-empty", *address, *shop.backlog.program)
+    assert await shop.read_runs() == []
+
+
+async def test_status_shows_a_tasks_question(own_shop: BackgroundShop) -> None:
+    """It names the command that answers it."""
+    await own_shop.backlog.add("true")
+    await own_shop.backlog.work()
+
+    assert "claudebench task answer t-1" in (await own_shop.run("status")).out
+
+
 async def test_the_dashboard_shows_a_run_and_why_it_has_ended(own_shop: BackgroundShop) -> None:
     """`work --stop` dismisses the notice."""
     browser = own_shop.backlog.client

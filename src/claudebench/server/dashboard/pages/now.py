@@ -28,9 +28,9 @@ from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
 from claudebench.server.dashboard.workerless import find_workerless
+from claudebench.work.background_runs import BackgroundRun, list_runs
 from claudebench.work.review.status import QUEUE_COLUMNS, ChangeStatus
 from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, count_waiting, describe_waiting
-from claudebench.work.runner.background_runs import BackgroundRun, list_runs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

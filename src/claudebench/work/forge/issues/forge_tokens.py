@@ -32,4 +32,7 @@ async def withhold_tokens_for(server: AsyncCommands, task_id: str) -> str:
     if not link:
         return ""
     withhold_tokens()
-    return f"{task_id} is for {link.repository}, so no program gets {list_names(names)} now"
+    return (
+        f"others can write on the issue or pull request of {task_id}, "
+        f"so agents and checks no longer get your {list_names(names)}"
+    )

@@ -2,12 +2,14 @@
 
 Each repository has a folder in `DATA_DIR/runs`. The run's process holds the `lock` there until it exits, and is the
 only writer of `run.json` and `log`. A run whose lock is free, and whose record names no end, was killed.
+The command line of its latest `claudebench work`, also of one in the foreground, is saved beside `projects.toml`.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
+import shlex
 import signal
 import time
 from contextlib import suppress
@@ -18,9 +20,12 @@ from typing import IO, TYPE_CHECKING
 import msgspec
 
 from claudebench.base.machine.file_locks import has_open, try_to_lock
+from claudebench.base.machine.project import projects_file
 from claudebench.base.machine.repository import find_repository
+from claudebench.base.settings import load
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import SettingsError, TimedOut
+from claudebench.work.model import WORK_COMMAND
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -58,8 +63,9 @@ class BackgroundRun(msgspec.Struct, frozen=True, rename="camel"):
     """The record of a repository's latest background run.
 
     Args:
-        since: the Unix time at which it entered its state. For a killed run, that of its start.
+        since: the Unix time at which it entered its state. For a killed run, that of its last log line.
         detail: its error, or the pauses with which it has ended.
+        command: the command line that starts it again, once it has ended.
     """
 
     repository: str
@@ -70,6 +76,7 @@ class BackgroundRun(msgspec.Struct, frozen=True, rename="camel"):
     url: str = ""
     workspace: str = ""
     detail: str = ""
+    command: str = ""
 
     @property
     def has_ended(self) -> bool:
@@ -91,7 +98,11 @@ class BackgroundRun(msgspec.Struct, frozen=True, rename="camel"):
         """Return its line in `claudebench status`."""
         subject = f"the background run in {self.repository}"
         if self.has_ended:
-            return f"{subject} has ended, because {self.end_reason} · to read its log there: {LOG_COMMAND}"
+            last_seen = time.strftime("%A at %H:%M", time.localtime(self.since))
+            return (
+                f"{subject} has ended, because {self.end_reason} · it was last active on {last_seen} · "
+                f"to read its log there: {LOG_COMMAND} · to start it again there: {self.command}"
+            )
         age = format_duration(max(0, time.time() - self.since) * 1000)
         return f"{subject} has been {self.state} for {age} · process {self.pid} · to stop it there: {STOP_COMMAND}"
 
@@ -103,6 +114,7 @@ class RunFolder:
         self.log = path / "log"
         self._lock = path / "lock"
         self._record = path / "run.json"
+        self._command = projects_file().with_name("work-commands") / path.name
 
     def lock(self) -> IO[bytes]:
         """Return the locked file. Raise `SettingsError` if another run holds it."""
@@ -125,17 +137,38 @@ class RunFolder:
         """Delete the record, and keep the log. The caller holds the lock."""
         self._record.unlink(missing_ok=True)
 
+    def record_start(self, command: str) -> None:
+        """Remember the command line of a run that starts. The end of the previous run is then no longer news."""
+        self._command.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._command.write_bytes(os.fsencode(command))
+        run = self.read()
+        if run and run.has_ended:
+            with suppress(SettingsError), self.lock():  # the next run may have begun
+                self.forget()
+
+    def read_command(self) -> str:
+        """Return the command line of the latest run, or ''."""
+        with suppress(OSError):
+            return self._command.read_text(errors="replace")
+        return ""
+
     def read(self) -> BackgroundRun | None:
         """Return the latest run, if there is one."""
         run = self._read_record()
-        if not run or run.has_ended or self._is_locked():
+        if not run or (not run.has_ended and self._is_locked()):
             return run
+        command = self.read_command() or f"{WORK_COMMAND} --detach"
+        if run.has_ended:
+            return msgspec.structs.replace(run, command=command)
         if run != self._read_record():  # it has just ended, or another one has begun
             return self.read()
         import psutil  # noqa: PLC0415 - slow to import
 
         state = BackgroundState.REBOOTED if run.since < psutil.boot_time() else BackgroundState.KILLED
-        return msgspec.structs.replace(run, state=state)
+        last_active = run.since
+        with suppress(FileNotFoundError):
+            last_active = max(last_active, self.log.stat().st_mtime)
+        return msgspec.structs.replace(run, state=state, since=last_active, command=command)
 
     def is_recent(self) -> bool:
         """Return whether the run is alive, or was so recently that its end is news."""
@@ -184,6 +217,28 @@ def find_run_folder(data_dir: Path) -> RunFolder:
         raise SettingsError(f"a background run belongs to a Git repository, and {Path.cwd()} is not in one")
     digest = hashlib.sha256(os.fsencode(os.path.realpath(repository.git_directory))).hexdigest()[:16]
     return RunFolder(data_dir.resolve() / RUNS / digest)
+
+
+def recall_work_command(advice: str = WORK_COMMAND) -> str:
+    """Return the command that last started work in this repository, if it has all the words of `advice`.
+
+    Otherwise return `advice`. Options such as `--pull-requests` decide where work goes, so advice must not drop them.
+    """
+    with suppress(SettingsError, OSError, ValueError):
+        command = find_run_folder(load().data_dir).read_command()
+        if set(shlex.split(advice)) <= set(shlex.split(command)):
+            return command
+    return advice
+
+
+def describe_lost_run() -> str:
+    """Return the line on this repository's background run if it has ended unexpectedly, or else ''."""
+    with suppress(SettingsError, OSError):
+        folder = find_run_folder(load().data_dir)
+        run = folder.read()
+        if run and run.was_cut_short and folder.is_recent():
+            return run.describe()
+    return ""
 
 
 def list_runs(data_dir: Path) -> list[BackgroundRun]:
