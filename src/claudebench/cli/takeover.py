@@ -136,7 +136,7 @@ class TerminalTakeover:
         opening = hold.take_over(
             self._client, self._repository, queues, self._worktrees, self._task_id, show_step=self._progress.show
         )
-        with self._progress.waiting():
+        with self._progress.running("waiting for the merge queue"):
             takeover = self._run(opened.enter_async_context(opening))
         _print_backups(takeover)
         return takeover

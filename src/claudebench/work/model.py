@@ -52,6 +52,7 @@ NAME_BYTES_MAX = 300  # of a failed command or job, and of its address
 SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
 
 REFUSED_CALLS_MAX = 10
+AGENTS_MAX = 5  # that are named as a change's authors
 NAMES_SHOWN = 5
 OUTPUT_LINES_SHOWN = 15
 FAILURE_LINES_SHOWN = 15
@@ -191,6 +192,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         agent: the name of the program that ran last, with its model if one was chosen.
         has_preset: whether that program is an agent's preset, and not a command of the user.
         conversation: the id with which that program's conversation can be resumed.
+        agents: all programs that have run on this work.
         summary: what the last run has reported about unfinished work, or the end of a command's output.
         note: what the agent has written for the reviewer.
         refused_calls: the agent's tool calls that were denied.
@@ -220,6 +222,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     agent: str = ""
     has_preset: bool = False
     conversation: str = ""
+    agents: list[str] = []
     summary: str = ""
     note: str = ""
     refused_calls: list[str] = []
@@ -247,7 +250,8 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     @property
     def author(self) -> ChangeAuthor:
         """Who has written the work."""
-        return ChangeAuthor(self.agent, self.is_from_user)
+        earlier_agents = tuple(agent for agent in self.agents if agent != self.agent)
+        return ChangeAuthor(self.agent, self.is_from_user, earlier_agents)
 
     @property
     def remarks(self) -> ReviewRemarks:
@@ -263,6 +267,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     def inherit(self, earlier: RoundState) -> None:
         """Continue the conversation, and keep the commit message and the note, of a worktree that was removed."""
         self.agent = earlier.agent
+        self.agents = earlier.agents
         self.has_preset = earlier.has_preset
         self.conversation = earlier.conversation
         self.instructions_read = earlier.instructions_read
@@ -285,6 +290,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     def forget_description(self) -> None:
         """Forget what was written about work that the user has dropped."""
         self.message = ""
+        self.agents = []
         self.restore_remarks(ReviewRemarks())
 
     def hand_to_agent(self, folder: str) -> None:
@@ -299,6 +305,11 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         self.agent = agent
         self.has_preset = has_preset
         self.conversation = conversation
+        self.add_agents([agent])
+
+    def add_agents(self, agents: Sequence[str]) -> None:
+        """Record programs that have worked on the change."""
+        self.agents = list(dict.fromkeys([*self.agents, *agents]))[:AGENTS_MAX]
 
     def add_note(self, note: str) -> None:
         """Add a text for the reviewer below the earlier ones. A text that repeats them replaces them."""
@@ -527,6 +538,14 @@ def quote_output(
     """Return a heading and an excerpt of a program's output. A prefix keeps its lines from imitating our messages."""
     lines = [f"  | {line}" for line in excerpt_output(output, lines_max, failures_max).splitlines()]
     return "\n".join([heading, *lines])
+
+
+def describe_new_files(details: CodeChange) -> str:
+    """Return a text such as `new files: out.txt and src/tax.py`, or ''. Those nearest to the root come first."""
+    paths = sorted((file.path for file in details.files if file.is_new), key=lambda path: path.count("/"))
+    if not paths:
+        return ""
+    return f"new {'file' if len(paths) == 1 else 'files'}: {list_names([fit(path, NAME_BYTES_MAX) for path in paths])}"
 
 
 def list_names(names: Sequence[str]) -> str:

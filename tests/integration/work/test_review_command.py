@@ -116,9 +116,9 @@ async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:
     assert sorted(parts, key=everything.index) == parts
     assert "\x1b" not in everything
 
-    merge = await morning.review("merge")
+    merge = await morning.review("merge", "--yes")
     assert f"t-2 {warning}" in merge.err
-    assert merge.out.endswith(" · main has 2 more commits\n")
+    assert merge.out.startswith("merged t-1 and t-2 into main as 2 commits · the check passes")
     assert not (morning.top / "tests").exists()
     assert (await morning.review()).out == NOTHING
     assert "t-2    merged" in (await morning.review("2")).out
@@ -228,16 +228,23 @@ async def test_a_drop_names_the_branch_of_work_that_never_landed(morning: Mornin
     assert morning.files(branch.strip()) == ["needs-a"]
 
 
-async def test_a_drop_holds_if_the_rebuild_pauses(morning: Morning) -> None:
-    """The decision is recorded first, and the same command finishes the rest."""
-    await morning.work("touch a")
-    git(morning.top, "switch", "--quiet", LANDED)
+async def test_a_drop_waits_for_no_check(morning: Morning) -> None:
+    """It holds at once, even while another process has the turn. The next worker rebuilds the branch."""
+    await morning.work("touch a", "touch b")
 
-    assert "The drop is recorded and holds" in (await morning.review("drop", "t-1")).out
-    git(morning.top, "switch", "--quiet", "main")
-    assert "nothing to merge" in (await morning.review("merge", "--yes")).out
-    await morning.review("drop", "t-1")
-    assert morning.files(LANDED) == []
+    async with queue_up(morning.state_dir / "queue"):  # as during a check
+        assert f"{LANDED} keeps its commit until" in (await morning.review("drop", "t-1")).out
+    assert "a change was removed since the check" in (await morning.review()).out
+    await morning.work()
+    assert morning.files(LANDED) == ["b"]
+
+
+async def test_review_claims_no_pass_on_a_target_that_has_moved(morning: Morning) -> None:
+    """The check has not run with the target's new commits."""
+    await morning.work("echo 1 > a")
+    commit_files(morning.top, {"a": "something else"})
+
+    assert (await morning.review()).out.startswith(f"1 landed on {LANDED}, main has moved since the check\n")
 
 
 async def test_a_partial_merge_that_fails_changes_nothing(morning: Morning) -> None:
@@ -280,7 +287,8 @@ async def test_a_commit_without_a_task_is_shown_as_such(morning: Morning) -> Non
     assert f"it belongs to no task\n       commit {commit_id} by Eve" in (await morning.review()).out
     assert "+canary" in (await morning.review("--diff")).out
     await morning.review("drop", commit_id)
-    assert morning.files(LANDED) == ["a"]
+    await morning.review("merge", "--yes")
+    assert morning.files("main") == ["a"]
 
 
 async def test_each_step_of_a_change_has_an_event(morning: Morning) -> None:

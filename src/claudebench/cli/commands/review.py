@@ -99,7 +99,7 @@ def try_(client: TerminalClient, ids: tuple[str, ...], command: list[str], json:
 def merge(client: TerminalClient, ids: tuple[str, ...], yes: bool, json: bool) -> None:
     """Check landed changes, and merge them into your branch.
 
-    It asks first if review has not shown a revision, or if another change would be left out or evicted.
+    It asks first if a change has a warning, if review has not shown it, or if another would be left out or evicted.
     """
     from claudebench.cli.review.steps import open_review
 

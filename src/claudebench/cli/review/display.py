@@ -16,7 +16,7 @@ from claudebench.cli.review import git_programs
 from claudebench.client.records.change import CheckResult, CodeChange
 from claudebench.errors import count_noun
 from claudebench.work.background_runs import describe_lost_run, recall_work_command
-from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, WORK_COMMAND, excerpt_output
+from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, WORK_COMMAND, describe_new_files, excerpt_output
 from claudebench.work.programs.program import last_line
 from claudebench.work.review.diff.model import SIGNS
 from claudebench.work.review.diff.parser import FILE_START
@@ -49,7 +49,7 @@ def print_summary(overview: ReviewOverview, workspace: str) -> None:
 
 
 def print_changes(items: list[ReviewItem], *, with_passed_output: bool) -> None:
-    lines: list[Line] = []
+    lines = list(_compare_with_ci(items))
     for item in items:
         lines += _describe_change(item, with_passed_output=with_passed_output)
         lines += _describe_diff(item)
@@ -62,7 +62,7 @@ def print_changes(items: list[ReviewItem], *, with_passed_output: bool) -> None:
 def print_change(item: ReviewItem, comparison: RevisionDiff | None) -> None:
     """Print a change with a comparison of two revisions, or else with its whole diff."""
     diff = _describe_comparison(item, comparison) if comparison else _describe_diff(item)
-    page_lines([*_describe_change(item, with_passed_output=False), *diff])
+    page_lines([*_compare_with_ci([item]), *_describe_change(item, with_passed_output=False), *diff])
 
 
 def _summarise(overview: ReviewOverview) -> Iterator[Line]:
@@ -70,6 +70,8 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     counts = count_by_heading(overview.tasks)
     if ChangeStatus.LANDED in counts:
         check = "check passes" if overview.check == "passed" else "unchecked"
+        if overview.outdated_by:
+            check = f"{overview.outdated_by} since the check"
         counts[ChangeStatus.LANDED] += f" on {LANDED}, {check}"
         if approved := sum(_is_approved(item) for item in overview.tasks):
             counts[ChangeStatus.LANDED] += f", {approved} of them {ChangeStatus.APPROVED.words}"
@@ -79,8 +81,7 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     yield "file", " · ".join(headline) or "Nothing waits for review."
     if lost_run := describe_lost_run():
         yield "warning", lost_run
-    for note in overview.ci_notes:
-        yield "warning", output.format_cell(note)
+    yield from _compare_with_ci(overview.tasks)
     for reason in overview.pauses:
         yield "warning", f"paused: {_indent(reason).lstrip()}"
     if overview.unattended:
@@ -88,6 +89,13 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     for item in overview.tasks:
         if _has_row(item):
             yield from _summarise_task(item)
+
+
+def _compare_with_ci(items: list[ReviewItem]) -> Iterator[Line]:
+    """Yield how the changes' checks differ from CI. It is one line, unless the check or CI has changed."""
+    notes = [item.change.check.ci_note for item in items if item.change]
+    for note in dict.fromkeys(filter(None, notes)):
+        yield "warning", output.format_cell(note)
 
 
 def _has_row(item: ReviewItem) -> bool:
@@ -101,6 +109,8 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     change = item.change or CodeChange()
     for warning in change.warnings:
         yield "warning", f"       ! {shorten(warning)}"
+    if new_files := describe_new_files(change):
+        yield "same", f"       {shorten(new_files)}"
     if change.note:
         yield "warning", f"       note: {shorten(change.note)}"
     if change.refused_calls:

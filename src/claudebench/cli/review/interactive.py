@@ -218,7 +218,7 @@ class InteractiveReview:
             return
         forecast = self._run(decisions.foresee_merge(self._client, series, approved))
         output.print_text("")
-        output.print_rows([line] for line in results.warn_of_merge(forecast))
+        output.print_rows([line] for line in (*results.describe_content(forecast), *results.warn_of_merge(forecast)))
         chosen = [change.name for change in forecast.proposal.changes]
         if chosen and click.confirm(f"Merge {join_names(chosen)} into {series.repository.project.target}?"):
             self._review.carry_out_merge(series, forecast)

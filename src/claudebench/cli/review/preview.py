@@ -114,7 +114,7 @@ class TerminalPreview:
                 os.write(sys.stdout.fileno(), f"\r\n{source.subject} is at {url}\r\n".encode(errors="replace"))
             else:
                 if self._project.sandbox:
-                    output.print_note("The application's own addresses can lead to your own server. Open this one:")
+                    output.print_note("It runs in the sandbox, so open this address and not the one that it prints:")
                 output.print_text(f"{url} · Ctrl-C ends it")
             sys.stdout.flush()
 

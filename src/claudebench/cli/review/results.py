@@ -10,7 +10,7 @@ from claudebench.client.records.change import ChangeState, LineComment
 from claudebench.errors import count_noun
 from claudebench.work.background_runs import recall_work_command
 from claudebench.work.forge.links import PULL_REQUESTS_COMMAND
-from claudebench.work.model import LANDED, WORK_COMMAND, list_names
+from claudebench.work.model import LANDED, WORK_COMMAND, describe_new_files, list_names
 from claudebench.work.review.decisions import list_affected
 
 if TYPE_CHECKING:
@@ -103,13 +103,30 @@ def describe_drop(drop: ReviewDrop) -> Iterator[str]:
     yield from _describe_evictions(drop.evictions, is_drop=True)
     for task in drop.dependents:
         yield f"{task.id} depends on it, and waits for your decision: {shorten(task.text)}"
-    if drop.problem:
-        yield f"The drop is recorded and holds, but {LANDED} has the change until its next rebuild."
-        yield drop.problem
+    if drop.needs_rebuild:
+        yield f"{LANDED} keeps its commit until a worker or the next merge rebuilds that branch"
+
+
+def describe_content(forecast: MergeForecast) -> Iterator[str]:
+    """Yield the new files and the agent's note of each change that a merge would take."""
+    for name, details in forecast.details.items():
+        if new_files := describe_new_files(details):
+            yield f"{name} {new_files}"
+        if details.note:
+            yield f"{name} note: {' '.join(details.note.split())}"
+
+
+def warn_of_content(forecast: MergeForecast) -> Iterator[str]:
+    """Yield the warnings of each change that a merge would take."""
+    for name, details in forecast.details.items():
+        refusals = [f"refused call: {call}" for call in details.refused_calls]
+        for warning in [*details.warnings, *details.check.hook_caveats, *refusals]:
+            yield f"{name} ! {warning}"
 
 
 def warn_of_merge(forecast: MergeForecast) -> Iterator[str]:
-    """Yield the revisions that review has not shown, and what a merge would do to other changes."""
+    """Yield the changes' warnings, the revisions that review has not shown, and the effects on other changes."""
+    yield from warn_of_content(forecast)
     for change in forecast.unshown:
         revision = f"revision {change.revision} of " if change.revision > 1 else ""
         origin = "" if change.record.task_id else ", which belongs to no task"
@@ -127,15 +144,15 @@ def warn_of_merge(forecast: MergeForecast) -> Iterator[str]:
 def describe_merge(merge: ReviewMerge) -> Iterator[str]:
     """Yield what the target has gained, and what has happened to other changes."""
     names = list_names(merge.merged) if merge.merged else ""
-    gain = f"{merge.target} has {count_noun(merge.commits, 'more commit')}"
+    merged = f"merged {names} into {merge.target} as {count_noun(merge.commits, 'commit')}"
     if not merge.merged:
         yield f"there is nothing to merge into {merge.target}"
     elif merge.check.state == "passed":
         second_try = " at the second try" if merge.check.flaky_output else ""
         duration = f" ({merge.check.seconds:.0f} s)" if merge.check.seconds >= 1 else ""
-        yield f"the check passes on {merge.target} with {names}{second_try}{duration} · {gain}"
+        yield f"{merged} · the check passes{second_try}{duration}"
     else:
-        yield f"merged {names} without a check · {gain}"
+        yield f"{merged}, without a check"
     for change in merge.left_out:
         yield f"{change.id} is left out: it {change.reason}"
     yield from _describe_evictions(merge.evictions)

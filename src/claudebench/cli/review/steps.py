@@ -36,7 +36,8 @@ from claudebench.work.review.status import ChangeStatus
 from claudebench.work.runner.project.sandbox_choice import describe_sandbox, require_sandbox
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
+    from contextlib import AbstractContextManager
 
     from claudebench.cli.client import TerminalClient
     from claudebench.work.merge_queue.repository import Repository
@@ -53,10 +54,10 @@ class ReviewProgress:
         self._checks: dict[int, str] = {}  # the descriptions of the running checks, by worktree
 
     @contextmanager
-    def waiting(self) -> Iterator[None]:
-        """Show progress during a block that first waits for its turn in the queue."""
+    def running(self, first_step: str) -> Iterator[None]:
+        """Show progress during a block."""
         with self._bar:
-            self.show("waiting for the merge queue")
+            self.show(first_step)
             yield
 
     def emit(self, event: ProgressEvent) -> None:
@@ -155,7 +156,7 @@ class TerminalReview:
                 draft.unlink()
                 raise Conflict(f"{change.name} keeps its message, because you left the text empty or as it was.")
         announce_sandbox(series.repository, self.client.url)
-        with self._progress.waiting():
+        with self._wait_for_turn(series):
             rewording = self.run(decisions.reword(self.client, series, change, message))
         draft.unlink(missing_ok=True)
         self._print(rewording, results.describe_rewording(rewording))
@@ -181,21 +182,21 @@ class TerminalReview:
     def carry_out_drop(
         self, series: ReviewedSeries, forecast: decisions.DropForecast, digest: str | None = None
     ) -> None:
-        with self._progress.waiting():
+        with self._progress.running("updating the branches"):
             drop = self.run(decisions.drop(self.client, series, forecast, current_user_name(), digest))
         self._print(drop, results.describe_drop(drop))
 
     def merge(self, names: Sequence[str], *, yes: bool) -> None:
-        """Merge changes. Ask first if review has not shown one of them, or if that affects other work."""
+        """Merge changes. Ask first if one has a warning or was not shown, or if that affects other work."""
         series = self.read_series()
         forecast = self.run(decisions.foresee_merge(self.client, series, names))
         chosen = [change.name for change in forecast.proposal.changes]
-        for name, remarks in forecast.remarks.items():
-            for remark in remarks:
-                output.print_note(f"{name} {output.format_cell(remark)}")
+        _print_notes(results.describe_content(forecast))
         if forecast.unapproved:
             output.print_note(f"only approved changes are merged, so this leaves out {list_names(forecast.unapproved)}")
-        if chosen and not yes:
+        if yes:
+            _print_notes(results.warn_of_content(forecast))
+        elif chosen:
             question = f"Merge {join_names(chosen)} into {series.repository.project.target}?"
             _confirm(list(results.warn_of_merge(forecast)), question, "Nothing was merged")
         self.carry_out_merge(series, forecast)
@@ -207,9 +208,14 @@ class TerminalReview:
 
     def carry_out_merge(self, series: ReviewedSeries, forecast: decisions.MergeForecast) -> None:
         announce_sandbox(series.repository, self.client.url)
-        with self._progress.waiting():
+        with self._wait_for_turn(series):
             merge = self.run(decisions.merge(series, forecast.proposal))
         self._print(merge, results.describe_merge(merge))
+
+    def _wait_for_turn(self, series: ReviewedSeries) -> AbstractContextManager[None]:
+        if self.run(series.landing.is_turn_taken()):
+            output.print_note("another command is checking or merging changes, so this one waits for its turn")
+        return self._progress.running("waiting for the merge queue")
 
     def read_series(self) -> ReviewedSeries:
         repository = self.run(open_saved_repository(Path.cwd(), self.client, self._progress.emit))
@@ -265,12 +271,16 @@ def _edit_message(draft: Path, current: str) -> str:
     return draft.read_text(encoding="utf-8", errors="replace").strip()
 
 
+def _print_notes(lines: Iterable[str]) -> None:
+    for line in lines:
+        output.print_note(output.format_cell(line))
+
+
 def _confirm(warnings: list[str], question: str, refusal: str) -> None:
     """Print any warnings, and raise `Conflict` unless the user accepts them on a terminal."""
     if not warnings:
         return
-    for warning in warnings:
-        output.print_note(output.format_cell(warning))
+    _print_notes(warnings)
     if not sys.stdin.isatty():
         raise Conflict(f"{refusal}. To confirm without a terminal, add --yes.")
     if not click.confirm(question, err=True):

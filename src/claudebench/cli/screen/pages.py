@@ -362,7 +362,7 @@ def _describe_task_question(task: AskingTask) -> str:
         return f"{task_id} is an outsider's issue; to read it in its repository: claudebench review allow {task_id}"
     if task.question.kind == "budget":
         return f"{task_id} has used up its budget; to continue: claudebench budget raise {task_id} {option}"
-    text = shorten(task.question.text, QUESTION_CHARACTERS, placeholder=" …")
+    text = shorten(task.question.text, QUESTION_CHARACTERS, placeholder=" …").removesuffix(".")
     status = ChangeStatus(task.status)
     if status is ChangeStatus.STOPPED:
         return f"{task_id} is {status.words}: {text}; to read it in its repository: claudebench review {task_id}"
@@ -372,7 +372,10 @@ def _describe_task_question(task: AskingTask) -> str:
             f"{task_id} {status.words}: {text}; to continue: claudebench task answer {task_id} TEXT {option}; "
             f"to take it as it is: claudebench {taking} {option}"
         )
-    return f"{task_id} {status.words}: {text}; to answer: claudebench task answer {task_id} TEXT {option}"
+    line = f"{task_id} {status.words}: {text}; to answer: claudebench task answer {task_id} TEXT {option}"
+    if status is ChangeStatus.NO_CHANGE:
+        line += f"; to close it as done: claudebench task answer {task_id} --accept {option}"
+    return line
 
 
 def describe_halt(halt: HaltInfo) -> str:

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from claudebench.client.worker.job import Job
 
 REFRESHES_PER_S = 4
+WITH_WARNINGS = {ProgressKind.LANDED, ProgressKind.PUSHED}  # their lines end with them, and must not be cut
 WITH_REMEDY = frozenset({ProgressKind.REFUSED, ProgressKind.SANDBOX_LIMIT, ProgressKind.KEPT})
 """Events that end with a command, which must not be cut."""
 
@@ -154,7 +155,8 @@ def _can_redraw() -> bool:
 
 def _format_line(subject: str, event: ProgressEvent) -> str:
     text = mask_text(event.text).replace("\n", " ")
-    return _format_event(subject, event.label, text if event.kind in WITH_REMEDY else excerpt(text))
+    is_whole = event.kind in WITH_REMEDY or event.kind in WITH_WARNINGS
+    return _format_event(subject, event.label, text if is_whole else excerpt(text))
 
 
 def _format_event(subject: str, label: str, text: str) -> str:

@@ -27,7 +27,6 @@ LINE_COMMENTS_MAX = 100  # that wait for one revision
 LINE_COMMENT_TEXT_MAX = 4_000  # characters
 LINE_COMMENT_CODE_MAX = 500
 RANGE_CODE_MAX = 2_000  # of a comment on several lines
-NOT_COMPARED_SHOWN = 8
 ONLY_LINE_COMMENTS = "See the line comments."  # the reason of a rejection without an overall comment
 
 ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "12 hexadecimal digits"})]
@@ -101,7 +100,7 @@ class FailedRun(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit_
 
 
 class CiOmission(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
-    """A part of the project's CI that the check does not run. `has_tests` is also true if that is unknown."""
+    """A part of the project's CI that the check does not run, as the agent that derived the check has stated."""
 
     name: str
     reason: str
@@ -129,15 +128,12 @@ class CiCoverage(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
         return any(omission.has_tests for omission in self.left_out)
 
     def describe(self) -> str:
-        """Return both lists in one line, or '' if they are empty."""
+        """Return one line that names only what is known to be left out, or '' if both lists are empty."""
         parts = []
         if self.left_out:
-            parts.append(f"left out of CI: {', '.join(map(str, self.left_out))}")
+            parts.append(f"the local check leaves out: {', '.join(map(str, self.left_out))}")
         if self.not_compared:
-            names = self.not_compared[:NOT_COMPARED_SHOWN]
-            if rest := self.not_compared[NOT_COMPARED_SHOWN:]:
-                names.append(f"{len(rest)} more")
-            parts.append(f"not compared with CI: {', '.join(names)}")
+            parts.append("some steps of CI were not compared with the local check")
         return " · ".join(parts)
 
 
@@ -212,6 +208,7 @@ class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
     added: int
     deleted: int
     is_generated: bool = False  # a lock file, for example; review shows it last
+    is_new: bool = False
 
 
 class ChangeAuthor(NamedTuple):
@@ -219,12 +216,19 @@ class ChangeAuthor(NamedTuple):
 
     agent: str = ""
     is_user: bool = False
+    earlier_agents: tuple[str, ...] = ()
+
+    @property
+    def agents(self) -> list[str]:
+        """All agents that have worked on the change. The last one has made this revision."""
+        return list(filter(None, [*self.earlier_agents, self.agent]))
 
     def __str__(self) -> str:
         """Return a name such as `claude:haiku` or `the user, after codex`; '' if the author is unknown."""
+        agents = " and ".join(self.agents)
         if not self.is_user:
-            return self.agent
-        return f"the user, after {self.agent}" if self.agent else "the user"
+            return agents
+        return f"the user, after {agents}" if agents else "the user"
 
 
 class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
@@ -238,6 +242,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         refused_calls: the agent's tool calls that did not run, because the guard or the user did not allow them.
         message: the verbatim message of each commit of a landed change; '' for work that has not landed.
         agent: the name of the program that made it, such as `claude:haiku`.
+        earlier_agents: the other programs that have worked on it.
         is_from_user: whether the user has submitted it after a takeover.
         patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
         setup_advice: what the user should run after its merge, if it changes dependencies.
@@ -256,6 +261,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     refused_calls: list[str] = []
     message: str = ""
     agent: str = ""
+    earlier_agents: tuple[str, ...] = ()
     is_from_user: bool = False
     patch_digest: str = ""
     setup_advice: str = ""
@@ -267,11 +273,11 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     @property
     def author(self) -> ChangeAuthor:
         """Who has written it."""
-        return ChangeAuthor(self.agent, self.is_from_user)
+        return ChangeAuthor(self.agent, self.is_from_user, self.earlier_agents)
 
     def set_author(self, author: ChangeAuthor) -> None:
         """Record who has written it."""
-        self.agent, self.is_from_user = author
+        self.agent, self.is_from_user, self.earlier_agents = author
 
 
 class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True):

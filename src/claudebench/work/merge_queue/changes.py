@@ -96,5 +96,6 @@ def _sum_by_file(files: list[FileDiff], generated_paths: set[str]) -> list[FileC
             added=earlier.added + file.added,
             deleted=earlier.deleted + file.deleted,
             is_generated=file.path in generated_paths,
+            is_new=file.status == "A" or (earlier.is_new and file.status != "D"),
         )
     return list(totals.values())

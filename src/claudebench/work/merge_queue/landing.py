@@ -152,6 +152,13 @@ class LandingSeries(Series):
             async with self.take_turn(wait=False) as view:
                 await self._remove(view.removals)
 
+    async def evict_without_check(self) -> None:
+        """Record the evictions that a replay shows, and move no branch. Do nothing if another process has the turn."""
+        with suppress(Conflict, Stale):
+            async with self.take_turn(wait=False) as view:
+                plan = await self.planner.plan(view)
+                await self._remove(plan.removals)
+
     async def rebuild(self) -> CheckedSeries:
         """Bring the landing branch up to date with the target and with the user's decisions."""
         _, checked = await self._rebuild()

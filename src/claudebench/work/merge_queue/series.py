@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from claudebench.client.generated.types import ChangeRevision
 from claudebench.client.records.change import ChangeAuthor
+from claudebench.errors import Conflict
 from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.checking.checks import SeriesChecks
 from claudebench.work.merge_queue.commit_style import read_style
@@ -173,6 +174,14 @@ class Series(ABC):
             # The locks avoid wasted checks. This fences a process that has lost them.
             await self.records.begin_rebuild()
             yield await self.record_findings()
+
+    async def is_turn_taken(self) -> bool:
+        """Return whether another process on this machine has the turn."""
+        try:
+            async with queue_up(self.refs.turn_folder, wait=False):
+                return False
+        except Conflict:
+            return True
 
     async def rebuild_in_turn(self, view: SeriesView) -> CheckedSeries:
         """Rebuild the series for a caller that has the turn. Raise `Stale` if someone else has moved it."""

@@ -98,7 +98,7 @@ class DropForecast(NamedTuple):
 
 
 class ReviewDrop(msgspec.Struct, rename="camel", kw_only=True):
-    """The result of a drop. `branch` keeps the work. `problem` is why the series is not rebuilt yet, or ''."""
+    """The result of a drop. `branch` keeps the work. With `needs_rebuild`, the landing branch still has it."""
 
     id: str
     branch: str
@@ -106,7 +106,7 @@ class ReviewDrop(msgspec.Struct, rename="camel", kw_only=True):
     dependents: list[DependentTask]
     evictions: list[AffectedChange] = []
     pull_request: PullRequestRecord | msgspec.UnsetType = msgspec.UNSET
-    problem: str = ""
+    needs_rebuild: bool = False
 
 
 class MergeForecast(NamedTuple):
@@ -114,12 +114,13 @@ class MergeForecast(NamedTuple):
 
     Args:
         unshown: its changes that the user has neither approved, nor been shown in the terminal.
+        details: the content of each of its changes, by name.
         unapproved: the names of the changes that stay in the series, because only the approved ones are merged.
     """
 
     proposal: target.MergeProposal
     unshown: list[SeriesChange]
-    remarks: dict[str, list[str]]  # by the name of the change
+    details: dict[str, CodeChange]
     unapproved: list[str]
 
 
@@ -233,6 +234,8 @@ async def reword(client: Client, series: ReviewedSeries, in_git: SeriesChange, m
             await reword_or_explain(series.repository, series.landing, in_git.id, wanted)
             break
     record = client.change.get(in_git.id)
+    if record.merged_revision >= in_git.revision:
+        raise Conflict(f"{in_git.name} was merged meanwhile, as `{record.subject}`. To change that message, use git.")
     if record.new_message or not record.is_accepted:
         problem = record.new_message.problem if record.new_message else ""
         reason = problem or f"It has changed meanwhile; to see how, type: claudebench review {in_git.name}"
@@ -318,7 +321,7 @@ async def _foresee_pull_request_drop(client: Client, change: NamedChange, series
 async def drop(
     client: Client, series: ReviewedSeries, forecast: DropForecast, author: str, digest: str | None = None
 ) -> ReviewDrop:
-    """Save a change on its branch, record the drop, and rebuild the series. After a kill, this can be repeated."""
+    """Save a change on its branch, and record the drop. The next rebuild omits the change, so no check runs here."""
     change = forecast.change
     in_git = series.changes.get(change.id)
     if in_git:
@@ -335,16 +338,15 @@ async def drop(
         branch=record.saved_branch or (change.record.saved_branch if change.record else ""),
         only_closed=forecast.only_closes,
         dependents=forecast.dependents,
+        evictions=forecast.evictions,
+        needs_rebuild=bool(in_git) and not forecast.only_closes,
         pull_request=forecast.pull_request or msgspec.UNSET,
     )
     if not result.branch and change.task:  # work that has not landed stays on its worktree's branch
         result.branch = read_item(change.task).branch
     if in_git:
-        try:
-            rebuilt = await series.landing.rebuild()
-            result.evictions = list_affected(removal for removal in rebuilt.removals if not removal.is_recorded)
-        except (MergeQueuePaused, GitError, ClaudeBenchError) as error:  # every later rebuild omits the change
-            result.problem = str(error)
+        with suppress(MergeQueuePaused, GitError, ClaudeBenchError):  # the next rebuild does it too, or reports why not
+            await series.landing.evict_without_check()
     if result.branch and not await series.repository.git.resolve(f"refs/heads/{result.branch}"):
         result.branch = ""  # only another clone has the commits
     return result
@@ -367,8 +369,8 @@ async def foresee_merge(client: Client, series: ReviewedSeries, names: Sequence[
     proposal = await series.merger.propose(view, change_ids)
     unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
     unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
-    remarks = {change.name: await _list_remarks(series, change) for change in proposal.changes}
-    return MergeForecast(proposal, unshown, remarks, unapproved)
+    details = {change.name: await _read_details(series, change) for change in proposal.changes}
+    return MergeForecast(proposal, unshown, details, unapproved)
 
 
 async def choose_for_preview(client: Client, series: ReviewedSeries, names: Sequence[str]) -> PreviewSource:
@@ -399,15 +401,13 @@ def _list_mergeable(series: ReviewedSeries) -> list[SeriesChange]:
     return [change for change in series.unmerged.values() if not series.merger.is_merged_elsewhere(change)]
 
 
-async def _list_remarks(series: ReviewedSeries, change: SeriesChange) -> list[str]:
-    """Return the lines about a change that a merge repeats. Only its warnings begin with `!`."""
-    risks = (await series.repository.describe(change)).warnings
+async def _read_details(series: ReviewedSeries, change: SeriesChange) -> CodeChange:
+    """Return a change's files and warnings from git, with its check and its agent's remarks from the server."""
+    details = await series.repository.describe(change)
     stored = await series.landing.records.read_details(change.id) or CodeChange()
-    warnings = [*risks, *stored.check.hook_caveats, *(f"refused call: {call}" for call in stored.refused_calls)]
-    remarks = [f"! {warning}" for warning in warnings]
-    if stored.note:
-        remarks.append(f"note: {' '.join(stored.note.split())}")
-    return remarks
+    details.check = stored.check
+    ReviewRemarks.of(stored).add_to(details)
+    return details
 
 
 async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> ReviewMerge:

@@ -30,6 +30,8 @@ def digest_revision(revision: int, details: CodeChange) -> str:
             _remove_layout(patch)
     digests = sorted((patch.commit_index, patch.digest) for patch in patches)
     files = [msgspec.structs.replace(file, added=0) if is_changelog(file.path) else file for file in details.files]
+    # The patches already show which files are new, and older records lack the field.
+    files = [msgspec.structs.replace(file, is_new=False) for file in files]
     shown = (digests, details.is_diff_cut, files, details.warnings, details.message)
     return hashlib.sha256(msgspec.json.encode((revision, details.patch_digest, shown))).hexdigest()[:DIGEST_LENGTH]
 

@@ -167,7 +167,7 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
             return []
         check = self.change.check
         notes = [f"the {hook} passed too" for hook in check.hooks if check.state == "passed"]
-        return [*notes, *self.check_caveats, *filter(None, [check.ci_note])]
+        return [*notes, *self.check_caveats]
 
     @property
     def check_caveats(self) -> list[str]:
@@ -261,7 +261,7 @@ def read_item(task: Task | None, record: ChangeRecord | None = None, clone: Clon
         item.is_listed |= bool(status) and _has_left_work(task, facts.delivery, clone)
     if record:
         _add_record(item, record, clone)
-    if task and task.question and item.change:  # the note can begin with the question, which `detail` has
+    if task and task.question and item.change:  # the note can begin with what is left to do, which `detail` has
         note = item.change.note.removeprefix(item.detail).strip()
         item.change = msgspec.structs.replace(item.change, note=note)
     item.subject = (record.subject if record else "") or default_message(item.text)
@@ -392,6 +392,8 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield f"it was sent back: {cause or ONLY_LINE_COMMENTS}"
     elif is_sent_back:
         yield f"your reason: {record.reason}" if record.reason else "you commented on its lines"
+    elif item.awaits_revision and record.review_text and not item.is_for_pull_request:  # an agent has begun
+        yield f"your reason: {record.review_text}"
     elif record.state in {ChangeState.EVICTED, ChangeState.PROBABLY_MERGED, ChangeState.SET_ASIDE} and record.reason:
         yield f"it {record.reason}"
     if item.awaits_revision:

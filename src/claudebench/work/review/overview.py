@@ -54,22 +54,18 @@ class ReviewOverview(msgspec.Struct):
 
     Args:
         check: whether the check is known to pass on the landing branch.
+        outdated_by: what has happened since a check that is `outdated`, such as `main has moved`.
         pauses: the reasons for which workers are paused.
         unattended: a sentence if no worker looks after the pull requests.
         usage: the total usage of `tasks`, as `usage.list` returns it.
     """
 
-    check: Literal["passed", "unchecked"] = "unchecked"
+    check: Literal["passed", "outdated", "unchecked"] = "unchecked"
+    outdated_by: str | UnsetType = UNSET
     pauses: list[str] = []
     unattended: str | UnsetType = UNSET
     usage: dict[str, Any] | UnsetType = UNSET
     tasks: list[ReviewItem] = []
-
-    @property
-    def ci_notes(self) -> list[str]:
-        """What the checks of the changes have left out of CI. It is one line, unless the check or CI has changed."""
-        notes = [item.change.check.ci_note for item in self.tasks if item.change]
-        return list(dict.fromkeys(filter(None, notes)))
 
 
 class RevisionDiff(NamedTuple):
@@ -86,6 +82,8 @@ async def read_all(client: Client, series: ReviewedSeries | None, *, with_diffs:
         item = _read_local_item(series, change)
         if not item.is_listed:
             continue
+        if item.awaits_revision:  # a list omits the user's reason
+            item = _read_local_item(series, find_change(client, series, change.name))
         needs_diff = with_diffs and item.awaits_merge
         if series and change.id in series.unmerged and not item.has_unfinished_work:
             in_git = series.unmerged[change.id]
@@ -253,6 +251,13 @@ def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
     item.change = in_git
 
 
+async def _find_news_since_check(series: ReviewedSeries) -> str:
+    """Return why a merge would give other files than the landing branch has, or ''."""
+    if await series.repository.git.is_ahead(series.latest_target, series.view.tips.landed):
+        return f"{series.repository.project.target} has moved"
+    return "a change was removed" if series.view.removals else ""
+
+
 async def _build_overview(client: Client, series: ReviewedSeries | None, items: list[ReviewItem]) -> ReviewOverview:
     pauses = [pause.reason for pause in client.problem.list().pauses]
     overview = ReviewOverview(pauses=pauses, tasks=items)
@@ -264,7 +269,9 @@ async def _build_overview(client: Client, series: ReviewedSeries | None, items: 
         overview.unattended = unattended._replace(command=recall_work_command(unattended.command)).describe()
     if series and series.view.tips.landed:
         check = await series.landing.checks.find_pass(series.view.tips.landed)
-        overview.check = "passed" if check and check.state == "passed" else "unchecked"
+        if check and check.state == "passed":
+            overview.outdated_by = await _find_news_since_check(series) or UNSET
+            overview.check = "outdated" if overview.outdated_by else "passed"
     if task_ids := [item.id for item in items if item.task_status]:
         # `--json` prints the rows as the server has sent them.
         call = prepare(lambda server: server.usage.list(by=["task"], tasks=task_ids[:TASKS_MAX]))

@@ -117,7 +117,8 @@ async def _record_report(
     if report.commit_message and attempt.change.awaits_revision:
         state.is_reworded = True
 
-    remarks = [report.summary, report.note]
+    # A question or an error is stored with the task. In the note, it would be shown twice, and after its answer.
+    remarks = [report.note] if report.outcome in {"question", "failed"} else [report.summary, report.note]
     if report.reply and is_pull_series(attempt.change.series) and attempt.change.awaits_revision:
         state.reply = report.reply
     else:  # there is no pull request to post it on, so the reviewer reads it here

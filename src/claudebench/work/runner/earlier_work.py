@@ -27,6 +27,8 @@ async def inherit_earlier_work(repository: Repository, worktree: Worktree, chang
         if state.dropped_revision < change.dropped_revision:
             state.forget_description()
         return
+    if change.details:  # another clone may have made the landed revision
+        state.add_agents(change.details.author.agents)
     # Git has the message as the user may have edited it in review, also in another clone.
     for commit in await read_commits(repository.git, change.commits[-1:]):
         message = read_draft(to_utf8(commit.message))

@@ -20,9 +20,12 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, S
 from claudebench.work.merge_queue.view import WorkBase
 from claudebench.work.model import (
     LANDED,
+    NAME_BYTES_MAX,
     TaskResult,
     TaskStage,
     WorkerMetadata,
+    describe_new_files,
+    fit,
     is_taken_over,
     list_names,
     quote_output,
@@ -318,14 +321,16 @@ def _needs_work(job: Job, change: ChangeRecord) -> bool:
 
 def _describe_landing(job: Job, change: ChangeRecord) -> str:
     details = change.details or CodeChange()
-    parts = [change.subject or job.text, f"+{details.added} -{details.deleted}"]
+    parts = [fit(job.mask(change.subject or job.text), NAME_BYTES_MAX), f"+{details.added} -{details.deleted}"]
     if details.check.state != "passed":
         parts.append("unchecked")
     if details.check.batch:
         parts.append(f"in a batch of {len(details.check.batch)}")
     if details.check.flaky_output:
         parts.append("passed at the second try")
-    return "  ".join(parts)
+    parts.append(describe_new_files(details))
+    parts += [f"! {warning}" for warning in details.warnings]
+    return "  ".join(filter(None, parts))
 
 
 def _has_local_worktree(job: Job) -> bool:

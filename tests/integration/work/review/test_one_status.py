@@ -135,13 +135,14 @@ async def test_the_task_commands_have_the_same_words(
 async def test_the_home_screen_has_the_same_words(tmp_path: Path) -> None:
     """Its page of open tasks and its alerts name what a task waits for as review does."""
     async with serve(tmp_path / "data") as server, server.client() as worker:
-        await worker.call("task.ask", **await begin_task(worker, "Ask"), question="It works", kind="no change")
+        await worker.call("task.ask", **await begin_task(worker, "Ask"), question="It works.", kind="no change")
 
         with TerminalClient(server.url) as terminal:
             (alert,) = read_status_lines(terminal).alerts
             (row,) = read_tasks(terminal).rows
 
-    assert alert.startswith(f"t-1 {ChangeStatus.NO_CHANGE.words}: It works")
+    assert alert.startswith(f"t-1 {ChangeStatus.NO_CHANGE.words}: It works; to answer")
+    assert "to close it as done: claudebench task answer t-1 --accept" in alert
     assert row[-1] == ChangeStatus.NO_CHANGE.words
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 
-from tests.integration.repositories import git
+from tests.integration.repositories import commit_files, git
 from tests.integration.work.merge_queue.landing_shop import write_script
 
+from claudebench.testing import eventually
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
@@ -48,6 +50,26 @@ async def test_a_correction_keeps_the_users_message_unless_it_has_a_new_one(back
         await backlog.reject("t-1")
         await backlog.work()
         assert list_subjects(backlog) == [subject]
+
+
+async def test_a_rewording_that_waits_for_a_merge_reports_that_merge(backlog: Backlog) -> None:
+    """It also states why it waits."""
+    await backlog.add("touch a; report completed")
+    await backlog.work(check="if [ -e moved ]; then touch ~/checking; until [ -e ~/go ]; do sleep 0.1; done; fi")
+    commit_files(backlog.shop, {"moved": ""})
+    merge = asyncio.create_task(backlog.review("merge", "--yes"))
+    await backlog.wait_for_file("checking")
+    rewording = asyncio.create_task(backlog.review("reword", "t-1", "-m", "Too late"))
+
+    async def is_requested() -> bool:
+        return "newMessage" in await backlog.change("t-1")
+
+    await eventually(is_requested)
+    backlog.release()
+
+    assert (await merge).code == 0
+    assert "waits for its turn" in (await rewording).err
+    assert "t-1 was merged meanwhile, as `Change the shop`" in (await rewording).err
 
 
 async def test_a_follow_up_gets_the_message_too(backlog: Backlog) -> None:

@@ -67,7 +67,7 @@ async def test_a_morning_in_the_terminal(backlog: Backlog) -> None:
         await answer(terminal, "a")
         await answer(terminal, "d", "Drop t-2?")
         await answer(terminal, "y", "Merge t-1 into main?")
-        await answer(terminal, "y", "main has 1 more commit")
+        await answer(terminal, "y", "into main as 1 commit")
         assert await terminal.process.wait() == 0
 
     assert git(backlog.shop, "ls-files").split() == ["a", "list"]

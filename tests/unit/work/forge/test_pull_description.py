@@ -145,6 +145,15 @@ def test_a_command_is_published_without_passwords() -> None:
     assert to_code(command) == "`PGPASSWORD=*** pytest --api-key=*** --db postgres://*** --cov=src`"
 
 
+def test_the_body_names_every_agent() -> None:
+    """The agent of the last revision may have changed very little."""
+    details = CodeChange(agent="codex", earlier_agents=("claude",))
+
+    check = describe_changes("Round down", [DescribedChange("Round down", details)], "").check
+
+    assert "Written by `claude` and `codex` with" in check
+
+
 def test_the_body_names_what_the_check_leaves_out_of_ci() -> None:
     """It takes one line, and a step's name can mention nobody."""
     coverage = CiCoverage([CiOmission("e2e", "needs @ada")], not_compared=["Jenkinsfile"])
@@ -152,6 +161,6 @@ def test_the_body_names_what_the_check_leaves_out_of_ci() -> None:
 
     line = describe_changes("Round down", [DescribedChange("Round down", details)], "").check.splitlines()[-1]
 
-    assert line.startswith("Left out of CI: e2e (needs ")
-    assert line.endswith("not compared with CI: Jenkinsfile")
+    assert line.startswith("The local check leaves out: e2e (needs ")
+    assert line.endswith("some steps of CI were not compared with the local check")
     assert " @ada" not in line

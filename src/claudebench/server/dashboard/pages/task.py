@@ -364,7 +364,7 @@ async def _read_attempt_values(
     holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
     saved = await read_saved_calls(page, row.workspace, task.id) if attempts else None
     session = sessions.get(agents[0]) if agents else None
-    program = read_metadata(task).agent or (str(change.author) if change else "")
+    program = read_metadata(task).agent or (change.agent if change else "")
     agent, _, chosen_model = (session.session.agent if session else program).partition(":")
     values: dict[str, Any] = {
         "agent": agent,

@@ -12,6 +12,7 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.errors import join_names
 from claudebench.work.commit_message import FOLLOW_UP, without_task_trailer
 from claudebench.work.forge.api.model import TITLE_CHARACTERS_MAX
 from claudebench.work.forge.markdown import CLOSING_REFERENCE, to_code, to_markdown, to_title
@@ -109,8 +110,10 @@ def _describe_check(changes: Sequence[DescribedChange]) -> str:
     result = "No check ran before the push."
     if check.state == "passed":
         result = f"{to_code(check.command)} passed locally{', at the second try' if check.flaky_output else ''}."
-    agents = sorted({str(change.details.author) for change in changes} - {""})
-    authors = f" by {', '.join(map(to_code, agents))}" if agents else ""
+    names = list(dict.fromkeys(to_code(agent) for change in changes for agent in change.details.author.agents))
+    if any(change.details.is_from_user for change in changes):
+        names.append("the user")
+    authors = f" by {join_names(names)}" if names else ""
     result = f"{result} Written{authors} with ClaudeBench."
     if note := check.ci_note:
         result += f"\n\n{to_markdown(note[0].upper() + note[1:])}"

@@ -1,7 +1,8 @@
 """Compares the commands with the steps of CI.
 
 An agent that has derived the commands accounts for each step. Its account is applied to the current commands and the
-current CI files. So a step counts as left out once the user deletes its command, or once the step itself changes.
+current CI files. Only what the agent has named is known to be left out. Once the user edits a step's command, or the
+step itself changes, that step is no longer compared.
 """
 
 from __future__ import annotations
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.ci.workflows import CiDefinition
 
 ENTRIES_MAX = 40  # of each list in a `CiCoverage`
-NOT_ACCOUNTED_FOR = "not accounted for"
-COMMAND_REMOVED = "its command is not in the check"
 
 
 class CiAccount(msgspec.Struct, frozen=True):
@@ -47,19 +46,15 @@ def without_comments(commands: str) -> str:
 def compare(ci: CiDefinition, commands: str, account: CiAccount | None) -> CiCoverage:
     """Return what the commands leave out. `commands` is the text of the setup and the check."""
     commands = without_comments(commands)
-    if not account:
-        unknown = [step.name for step in ci.steps if step.text not in commands]
-        return CiCoverage(not_compared=list(dict.fromkeys(unknown + ci.other_files))[:ENTRIES_MAX])
-    left_out = list(account.omissions)
+    account = account or CiAccount(quotes={step.key: step.text for step in ci.steps})
+    unknown = []
     for step in ci.steps:
         quote = account.quotes.get(step.key)
-        # Nobody has stated that these two kinds of steps run no tests.
-        if quote and quote not in commands:
-            left_out.append(CiOmission(step.name, COMMAND_REMOVED, has_tests=True))
-        elif not quote and step.key not in account.dismissed:
-            left_out.append(CiOmission(step.name, NOT_ACCOUNTED_FOR, has_tests=True))
-    left_out = sorted(dict.fromkeys(left_out), key=lambda omission: not omission.has_tests)
-    return CiCoverage(left_out[:ENTRIES_MAX], ci.other_files[:ENTRIES_MAX])
+        is_known = quote in commands if quote else step.key in account.dismissed
+        if not is_known:
+            unknown.append(step.name)
+    left_out = sorted(dict.fromkeys(account.omissions), key=lambda omission: not omission.has_tests)
+    return CiCoverage(left_out[:ENTRIES_MAX], list(dict.fromkeys(unknown + ci.other_files))[:ENTRIES_MAX])
 
 
 class CiNote(msgspec.Struct, frozen=True):

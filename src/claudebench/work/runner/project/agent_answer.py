@@ -74,7 +74,7 @@ class AgentAnswer(NamedTuple):
         )
 
     def find_gap(self, ci: CiDefinition) -> str:
-        """Return why a step would count as left out although the agent has not said so, or ''."""
+        """Return why a step cannot be compared with the commands, or ''."""
         explained = {*self.steps.no_check, *(number for entry in self.steps.left_out for number in entry.steps)}
         code = without_comments(self.commands.text)
         for number in range(1, len(ci.steps) + 1):

@@ -454,7 +454,7 @@ def _describe_changes(saved: ProjectCommands, commands: ProjectCommands) -> str:
 def show_coverage(dialogue: ProjectDialogue, coverage: CiCoverage) -> None:
     """Show in full how a check differs from CI."""
     if coverage.left_out:
-        dialogue.show("\n  ".join(["Left out of CI:", *map(str, coverage.left_out)]))
+        dialogue.show("\n  ".join(["The local check leaves out these parts of CI:", *map(str, coverage.left_out)]))
     if coverage.not_compared:
         dialogue.show("\n  ".join(["Not compared with CI, so the check may leave out:", *coverage.not_compared]))
 

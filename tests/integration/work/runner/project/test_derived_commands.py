@@ -27,6 +27,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 ENTER = ""
 ALLOW = "y"  # the agent may run the repository's code without a sandbox
 RUN = "y"  # the proposal is tried, and used if it passes
+LEFT_OUT = "the local check leaves out: e2e (needs a browser login)"
+NOT_COMPARED = "some steps of CI were not compared with the local check"
 WORKFLOW = ".github/workflows/ci.yml"
 CI = """\
 on: pull_request
@@ -92,8 +94,8 @@ async def test_a_change_that_breaks_any_step_of_ci_does_not_land(user: ScriptedU
     await derive_and_work(user, ALLOW, RUN)
 
     assert backlog.landed == ["t-2"]
-    assert "Left out of CI:\n  e2e (needs a browser login)\n" in user.screen
-    assert "left out of CI: e2e (needs a browser login)" in (await backlog.review()).out
+    assert "The local check leaves out these parts of CI:\n  e2e (needs a browser login)\n" in user.screen
+    assert LEFT_OUT in (await backlog.review()).out
 
 
 async def test_a_derived_check_has_the_tools_and_variables_of_ci(user: ScriptedUser, backlog: Backlog) -> None:
@@ -122,7 +124,7 @@ async def test_the_agent_reads_the_steps_and_leaves_nothing_behind(user: Scripte
 
 
 async def test_the_saved_script_can_be_edited(user: ScriptedUser, backlog: Backlog) -> None:
-    """A step whose line the user comments out counts as left out. Without the script, no work lands."""
+    """A step whose line the user comments out is no longer compared. Without the script, no work lands."""
     await user.start(ALLOW, RUN)
     script = find_script(backlog.shop, CommandRole.CHECK)
     assert script
@@ -133,7 +135,7 @@ async def test_the_saved_script_can_be_edited(user: ScriptedUser, backlog: Backl
 
     script.write_text("# cmp model schema\nmake test\n")
     assert (await user.start()).project.check == "# cmp model schema\nmake test"
-    assert "left out of CI: Schema is current (its command is not in the check), e2e" in user.screen
+    assert f"{LEFT_OUT} · {NOT_COMPARED}" in user.screen
 
     script.unlink()
     await backlog.add("touch new")
@@ -185,13 +187,13 @@ async def test_the_first_task_finds_the_agents_downloads(user: ScriptedUser, bac
 
 
 async def test_leaving_out_tests_needs_an_explicit_yes(user: ScriptedUser) -> None:
-    """A step that the agent does not mention may have tests, and the missing server is named."""
-    user.program = ScriptedAgent(answer(run=RUN_STEPS, missing=["postgresql", "x; rm -r ~"]))
+    """Only the agent's own statement counts, and the missing server is named."""
+    left_out = [BROWSER | {"tests": True}]
+    user.program = ScriptedAgent(answer(run=RUN_STEPS, left_out=left_out, missing=["postgresql", "x; rm -r ~"]))
     with pytest.raises(EOFError):
         await user.start(ALLOW, ENTER)
     assert user.saved_check is None
     assert "The check leaves out tests" in user.screen
-    assert "cypress-io/github-action (not accounted for)" in user.screen
     assert "lacks postgresql. " in user.screen
 
     await user.start(ALLOW, RUN)
@@ -264,16 +266,18 @@ async def test_without_terminal_and_sandbox_the_guess_is_used(user: ScriptedUser
 
 
 async def test_a_program_that_is_no_agent_derives_nothing(user: ScriptedUser, backlog: Backlog) -> None:
-    """Review states that the check was not compared with CI."""
+    """Review states once that the check was not compared with CI."""
     user.program = Program(backlog.program[1:])
     await backlog.add("touch new")
+    await backlog.add("touch other")
     await user.work(ENTER)
 
-    assert "not compared with CI: Schema is current, cypress-io/github-action" in (await backlog.review()).out
+    for screen in (await backlog.review(), await backlog.review("--diff")):
+        assert screen.out.count(NOT_COMPARED) == 1
 
 
 async def test_a_change_of_ci_is_offered_once(user: ScriptedUser, backlog: Backlog) -> None:
-    """A newer version of an action is no change. After a no, the new step counts as left out."""
+    """A newer version of an action is no change. After a no, the new step is not compared."""
     await user.start(ALLOW, RUN)
     commit_files(backlog.shop, {WORKFLOW: CI.replace("@v6", "@v7")})
     await user.start()
@@ -284,7 +288,7 @@ async def test_a_change_of_ci_is_offered_once(user: ScriptedUser, backlog: Backl
     assert "The CI files have changed" in user.screen
 
     await user.start()
-    assert user.screen == "left out of CI: make test (not accounted for), e2e (needs a browser login)\n"
+    assert user.screen == f"{LEFT_OUT} · {NOT_COMPARED}\n"
 
 
 async def test_the_agent_starts_from_the_saved_commands(user: ScriptedUser, backlog: Backlog) -> None:
@@ -308,7 +312,7 @@ async def test_typed_commands_end_the_agents_account(user: ScriptedUser) -> None
     await derive_and_work(user, check="make test")
 
     await user.start()
-    assert user.screen == "not compared with CI: Schema is current, cypress-io/github-action\n"
+    assert user.screen == f"{NOT_COMPARED}\n"
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ local function reject_landed(c)
   enter_state(c, 'rejected', 'taken over')
   c.is_taken_over = true
   store_change(c)
-  redis.call('HDEL', k_changedetails(c.id), 'comments', 'output') -- the landed revision has answered them
+  redis.call('HDEL', k_changedetails(c.id), 'comments', 'output', 'text') -- the landed revision has answered them
   emit_change(c, 'rejected', c.revision)
 end
 
