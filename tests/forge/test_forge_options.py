@@ -128,7 +128,8 @@ async def test_a_ci_file_can_be_read_first(terminal: ForgeTerminal, hosted: Host
     await terminal.type("work", "--no-sandbox", "--until-empty", "--check", "true", *BOTH, program=agent)
 
     assert "+password: Ab3dEf7hIj" in (await terminal.type("review", "t-1")).out
-    assert "claudebench work --pull-requests" in (await terminal.type("review", "allow", "t-1", "--yes")).out
+    allowed = await terminal.type("review", "allow", "t-1", "--yes")
+    assert f"claudebench work --until-empty {' '.join(BOTH)}" in allowed.out
 
 
 async def test_stepping_through_pull_requests(terminal: ForgeTerminal, hosted: HostedRepository) -> None:
