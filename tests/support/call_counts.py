@@ -29,6 +29,7 @@ ENVIRONMENT = {"PYTEST_PLANTED": __name__}
 PACKAGE = f"{Path(claudebench.__file__).parent}/"
 COMPREHENSIONS = ("<listcomp>", "<dictcomp>", "<setcomp>")
 TIMERS = ("RespProtocol._check_timeouts", "RunningClock.")  # on a busy machine, they run during each operation
+BACKGROUND_LOOP = "Background._keep_running"  # so do the server's periodic loops, with all that they call
 LATER_TURNS = 10  # of the event loop, for the work that follows a reply
 FOLLOW_UPS = ("UsageCounter._count", "ActivityWriter._write", "Snapshots._start_task")  # a report waits for these tasks
 AT_MODEL_PACE = "PYTEST_AT_MODEL_PACE"  # with this variable, hooks share no work, as if seconds lay between them
@@ -39,6 +40,7 @@ class CallCounter:
 
     def __init__(self) -> None:
         self._calls: Counter[CodeType] = Counter()
+        self._is_in_background = False
 
     def start(self) -> None:
         """Begin to count."""
@@ -58,8 +60,10 @@ class CallCounter:
         return calls
 
     def _count(self, frame: FrameType, event: str, _argument: object) -> None:
-        if event == "call":
-            code = frame.f_code
+        code = frame.f_code
+        if code.co_qualname == BACKGROUND_LOOP:
+            self._is_in_background = event != "return"
+        elif event == "call" and not self._is_in_background:
             caller = frame.f_back
             if code.co_filename.startswith(PACKAGE) or (caller and caller.f_code.co_filename.startswith(PACKAGE)):
                 self._calls[code] += 1
