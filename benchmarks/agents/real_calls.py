@@ -17,8 +17,8 @@ from contextlib import suppress
 from pathlib import Path
 from time import thread_time
 
-from claudebench.agents.guard.engine import UNCERTAIN, Guard
-from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import UNCERTAIN, ToolCall
 from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 HOME = re.compile(r"/(Users|home)/[^/]+|/root")

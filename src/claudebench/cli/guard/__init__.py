@@ -26,7 +26,7 @@ app.add_section(
     lazy("packs", "guard.settings", "List the rule packs, or switch some on or off."),
     lazy("stats", "guard.stats", "Show how often each rule asked and how you answered."),
     lazy("silence", "guard.stats", "Let a rule warn the agent instead of asking you."),
-    lazy("learn", "guard.replay", "Propose rules for approval requests that you always answer the same way."),
+    lazy("learn", "guard.replay", "Propose rules for calls that you always allow or deny."),
     lazy("replay", "guard.replay", "Show which recorded decisions a rules file would change."),
     lazy("test", "guard.explain", "Compare the guard's decisions with the expected ones in a file."),
 )

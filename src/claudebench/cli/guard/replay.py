@@ -194,7 +194,7 @@ def _print_report(
 @server_options
 @json_option
 def learn_rules(since: str, apply: bool, url: str, workspace: str | None, token_file: Path | None, json: bool) -> None:
-    """Propose rules for approval requests that you always answer the same way.
+    """Propose rules for calls that you always allow or deny.
 
     Three equal answers are needed. The output is the text of a rules file. A proposal covers only such commands, in the
     repositories where you answered.

@@ -28,7 +28,7 @@ from claudebench.errors import Conflict, Stale
 from claudebench.work.git.commit_log import read_paths
 from claudebench.work.merge_queue.checking.checker import CheckRequest, CheckRun
 from claudebench.work.merge_queue.overlaps import find_overlaps
-from claudebench.work.merge_queue.refs import LandingRefs, MergedRevision, queue_up
+from claudebench.work.merge_queue.refs import LandingRefs, MergedRevision
 from claudebench.work.merge_queue.replay import ReplayStep, top_of, with_message
 from claudebench.work.merge_queue.series import RevisionsRefused, RevisionSubmission, Series
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader, WorkBase
@@ -122,7 +122,8 @@ class LandingSeries(Series):
         if trial:
             await self.checks.record(trial.commit, CheckRun(trial.result))
         await self.refs.require_not_checked_out()
-        await self._report_wait_for_turn()
+        if await self.is_turn_taken():
+            self._emit(ProgressEvent(ProgressKind.WAITS, WAITS_FOR_TURN))
         view = await self.read()
         await self._repository.replayer.write_empty(view.tips.target)
         plan = await self.planner.plan(view)
@@ -131,13 +132,6 @@ class LandingSeries(Series):
         if await self.checks.needs_first_check(top, trial):
             await self.checks.decide_again(self.planner.request_check(view, commits))
         return await self.rebuild()
-
-    async def _report_wait_for_turn(self) -> None:
-        try:
-            async with queue_up(self.refs.turn_folder, wait=False):
-                pass
-        except Conflict:
-            self._emit(ProgressEvent(ProgressKind.WAITS, WAITS_FOR_TURN))
 
     async def foresee_drop(self, view: SeriesView, change_ids: Collection[str]) -> list[ChangeRemoval]:
         """Return the other changes that a drop would evict, as far as that is known without a check."""

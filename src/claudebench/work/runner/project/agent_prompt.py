@@ -80,7 +80,7 @@ The format of `steps`, where the numbers refer to the list of steps below:
 Give a name and a reason of a few words. `steps` may be empty. \
 `tests` is true if any of this project's tests are among them.
 
-A step that you do not mention is shown to the user as left out.
+A step that you do not mention is shown to the user as not compared.
 
 Write the files early, because you have about 25 tool calls. Then run `sh -e {ANSWER_FOLDER}/setup.sh` and \
 `CI=true sh -e {ANSWER_FOLDER}/check.sh`, request one page from `run.sh` and end it, and correct them. \
