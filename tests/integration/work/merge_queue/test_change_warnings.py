@@ -203,7 +203,7 @@ async def test_a_hostile_change_is_bounded(repository: Path) -> None:
         "z/test_z.py": (ONE + TWO, ONE),
     }
     change = await describe(repository, files)
-    assert change.files[:2] == [FileChange("a?\n\tb", 1, 0), FileChange("binary", 0, 0)]
+    assert change.files[:2] == [FileChange("a?\n\tb", 1, 0, is_new=True), FileChange("binary", 0, 0, is_new=True)]
     assert (change.file_count, change.added, change.is_diff_cut) == (70, 8, True)
     kinds = [Risk(warning.partition(":")[0]) for warning in change.warnings]
     assert kinds == [Risk.UNREAD, Risk.AUTO_RUN, Risk.CHECK_SETTING, Risk.DELETED_TEST]
