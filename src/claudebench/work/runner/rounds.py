@@ -255,7 +255,7 @@ class TaskRounds:
             feedback = describe_conflict(unresolved, has_markers_left=True)
             await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
             return None
-        if left_out := sorted(self._worktree.left_out):  # it is only a guess, so the user must be able to notice it
+        if left_out := sorted(self._worktree.left_out):
             self._attempt.report_and_log(ProgressKind.LEFT_OUT, f"{list_names(left_out)}, as the check's output")
         revision = await self._create_revision(snapshot)
         if not await self._passes_screening(revision):

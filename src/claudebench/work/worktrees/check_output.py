@@ -1,8 +1,7 @@
 """Remembers which files the check creates, to recognise them where an agent has run the check too.
 
-There are two decisions. A file is *deleted* with its worktree only if a check has created the same path. A new file is
-*left out of the commit* before its change has been checked, so resemblance must do, as with `dist/new.js` beside
-`dist/index.js`. If that guess was wrong, no check creates the file, and it keeps its worktree.
+A new file is left out of the commit, and deleted with its worktree, only if a passing check has created the same path.
+Any other file lands, however much it resembles such output, and review names it among the change's new files.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ import json
 import os
 import re
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -21,6 +19,8 @@ from claudebench.base.machine.files import open_regular
 from claudebench.work.worktrees.directory import RECORDS
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from claudebench.work.worktrees.directory import WorktreeDirectory
 
 PATTERNS_MAX = 50_000
@@ -52,26 +52,19 @@ class CheckOutput(msgspec.Struct):
     Args:
         patterns: the files of all checks, the latest first.
         unignored: the patterns of the latest check's build output and reports that git does not ignore.
-        folders: the file types of `unignored`, for each folder without tracked files, such as `build/`. `build/*/`
-            has the types that occur further down, so that `build/lib/a.py` says nothing about `build/release.py`.
     """
 
     patterns: list[str] = []
     unignored: set[str] = set()
-    folders: dict[str, set[str]] = {}
 
     def select_reproducible(self, paths: list[str]) -> set[str]:
         """Return the paths that a check has created too."""
         known = set(self.patterns)
         return {path for path in paths if _pattern(path) in known}
 
-    def is_left_out(self, worktree: Path, name: str) -> bool:
+    def is_left_out(self, name: str) -> bool:
         """Return whether a new file is build output or a report, which must not land."""
-        if _pattern(name) in self.unignored:
-            return True
-        parents = Path(name).parents
-        keys = [f"{parent}/" for parent in parents] + [f"{parent}/*/" for parent in parents[1:]]
-        return any(_file_type(worktree / name) in self.folders[key] for key in keys if key in self.folders)
+        return _pattern(name) in self.unignored
 
 
 def read_check_output(files: WorktreeDirectory) -> CheckOutput:
@@ -106,9 +99,6 @@ def _save(files: WorktreeDirectory, created: dict[str, list[str]], unignored: se
         for path in unignored.intersection(paths):
             if len(output.unignored) < PATTERNS_MAX:
                 output.unignored.add(_pattern(path))
-            if name.endswith("/"):
-                key = f"{name}*/" if "/" in path.removeprefix(name) else name
-                output.folders.setdefault(key, set()).add(_file_type(files.path / path))
     temporary = _record_file(files).with_suffix(f".new-{files.path.name}")  # checks can end at the same time
     temporary.write_text(json.dumps(msgspec.to_builtins(output)))  # `json` accepts paths that are not UTF-8
     temporary.replace(_record_file(files))
@@ -120,11 +110,6 @@ def _looks_like_output(worktree: Path, name: str) -> bool:
     path = worktree / name
     has_output_name = bool(OUTPUT_NAME.search(path.name)) or name.startswith(("build/", "dist/"))
     return has_output_name or os.path.lexists(path / "CMakeCache.txt") or _is_program(path)
-
-
-def _file_type(path: Path) -> str:
-    """Return a file's suffix. Without one, all compiled programs have one type, and each script has its own."""
-    return path.suffix or ("compiled program" if _is_program(path) else path.name)
 
 
 def _is_program(path: Path) -> bool:

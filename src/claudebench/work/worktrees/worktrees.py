@@ -558,7 +558,7 @@ class Worktree:
         if not new_files or not self._project.check:
             return set()
         output = read_check_output(self.files)
-        return {path for path in new_files if output.is_left_out(self.path, path)}
+        return {path for path in new_files if output.is_left_out(path)}
 
     async def _update_index(self, option: str, lines: list[str]) -> None:
         """Pass paths (`--stdin`) or index entries (`--index-info`) to `git update-index`."""

@@ -187,18 +187,19 @@ async def test_check_output_neither_lands_nor_keeps_a_worktree(shop: Path) -> No
     worktrees = await open_project(shop, check)
     async with check_out(worktrees) as worktree:
         act(worktree, f"touch web/new; HASH=aQ-wErty; {check}; touch build/release.sh; git add -A")
-        assert await changes(worktree) == ["A __snapshots__/a", "A build/release.sh", "A uv.lock", "A web/new"]
+        landing = ["__snapshots__/a", "build/new.o", "build/release.sh", "uv.lock", "web/new"]
+        assert await changes(worktree) == [f"A {path}" for path in landing]
         await worktrees.run_check((await worktree.snapshot()).commit)
         assert await worktree.remove() == []
 
 
 async def test_a_name_alone_does_not_make_a_file_output(shop: Path) -> None:
-    """A settings file lands, and so does a script in a folder that has such output only further down."""
+    """A settings file lands, and so does any file that no check has created, even in a folder of its output."""
     worktrees = await open_project(shop, "mkdir -p build/lib; touch build/lib/a.py build.conf")
     await check_main(worktrees)
     async with check_out(worktrees) as worktree:
         act(worktree, "mkdir -p build/new; touch build/new/b.py build/release.py build.conf")
-        assert await changes(worktree) == ["A build.conf", "A build/release.py"]
+        assert await changes(worktree) == ["A build.conf", "A build/new/b.py", "A build/release.py"]
 
 
 async def test_an_abandoned_scratch_worktree_is_deleted(shop: Path) -> None:
@@ -215,7 +216,8 @@ async def test_an_abandoned_scratch_worktree_is_deleted(shop: Path) -> None:
 
 
 async def test_a_kept_worktree_has_only_its_unique_files(shop: Path) -> None:
-    """This includes a file that was mistaken for output. The dependencies return with the task."""
+    """These are ignored files that no check creates. The dependencies return with the task."""
+    write_files(shop, {".git/info/exclude": "mine.js\n"})
     check = "mkdir dist build; touch dist/a.js build/a.js"
     worktrees = await open_project(shop, check, "mkdir node_modules vendor && touch node_modules/a vendor/a")
     await check_main(worktrees)
