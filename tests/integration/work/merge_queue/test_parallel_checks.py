@@ -247,14 +247,6 @@ async def test_a_broken_environment_does_not_decide_the_trial(shop: Shop) -> Non
     assert shop.effect is OverlapEffect.UNTRIED
 
 
-async def test_a_short_outage_does_not_decide_the_trial(shop: Shop) -> None:
-    """Two runs that fail together count only if they fail again after one has passed alone."""
-    shop = ParallelShop(shop)
-    shop.results[TRIAL] = [CheckResult("failed", shop.project.check)] * 2
-    await shop.submit(*await shop.write_each("red"))
-    assert shop.effect is OverlapEffect.NONE
-
-
 async def test_a_pass_after_a_failure_in_an_overlap_repeats_the_trial(shop: Shop) -> None:
     """A project that begins to share a database is noticed before a change is blamed."""
     shop = ParallelShop(shop)

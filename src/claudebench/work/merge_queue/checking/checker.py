@@ -396,10 +396,10 @@ class TreeChecker:
             await self.save(commit, alone)
             if alone.result.has_failed:
                 return None
-            pair = await self._run_pairs(commit)  # an outage that has just ended explains the failures as well
         passed = [run for run in pair if not run.result.has_failed]
         if passed:
             await self.save(commit, passed[-1])
+        # A later pair that passes would prove nothing, because the cause may be an agent that has ended by then.
         if len(passed) < len(pair):
             return CheckLimit(OverlapEffect.FAILURE, checks=1)
         faster = min(pair, key=lambda run: run.result.seconds)
