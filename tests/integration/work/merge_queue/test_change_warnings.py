@@ -12,6 +12,7 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 from tests.integration.work.merge_queue.landing_shop import LINES
 
 from claudebench.base.machine.project import Project
+from claudebench.base.secrets.redaction import mask_text
 from claudebench.client.records.change import CodeChange, FileChange
 from claudebench.work.git.command import Git
 from claudebench.work.git.diffs import READ_BYTES_MAX, read_diff
@@ -210,3 +211,11 @@ async def test_a_hostile_change_is_bounded(repository: Path) -> None:
     assert "+payload" in change.diff
     assert len(msgspec.json.encode(change)) < DIFF_BYTES_MAX + FILES_BYTES_MAX + 4000
     assert not (repository / "ran").exists()
+
+
+@pytest.mark.parametrize("risk", Risk)
+def test_a_warning_keeps_its_file_when_secrets_are_masked(risk: Risk) -> None:
+    """A text that ends with a word such as `secrets` would hide the path after its colon."""
+    warning = f"{risk.value}: .github/workflows/test.yml"
+
+    assert mask_text(warning) == warning

@@ -28,7 +28,7 @@ class Risk(Enum):
     DELETED_TEST = "Tests are removed, so the check covers less"
     SKIPPED_TEST = "Tests are skipped, so the check covers less"
     ASSERTION = "Assertions are removed or cannot fail, so tests prove less"
-    CI = "CI files change, and they run with your CI's secrets"
+    CI = "CI files change, and they can read secrets when CI runs them"
     INSTRUCTIONS = "Agent instructions change, and later agents will follow them"
     OUTSIDE = "Files change outside the project's folder, so the check may not cover them"
 
