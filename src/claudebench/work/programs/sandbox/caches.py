@@ -73,7 +73,7 @@ class SandboxCaches:
         """Keep the caches from being emptied during the block. Empty them first if a setup has been killed."""
         self.folder.parent.mkdir(0o700, parents=True, exist_ok=True)
         with self._lock_file.open("a") as lock:
-            # Each running setup holds the shared lock, so a mark that exists now is that of a killed one.
+            # A running setup holds the shared lock. With the exclusive lock, any mark was left by a killed setup.
             if try_to_lock(lock) and any(self.folder.glob(f"{FILLING}*")):
                 self._empty()
         with open_locked(self._lock_file, shared=True):  # this waits for one rename at most
