@@ -180,7 +180,7 @@ class Sandbox:
         )
 
     def _is_strict(self) -> bool:
-        """Another worker can make the allowlist, and import issues, while this one runs."""
+        """Return whether the allowlist applies. Another worker can switch it on while this one runs."""
         with suppress(SettingsError):  # the user is editing the file
             saved = load_sandbox_settings(self.checkouts[0])
             return SandboxNetwork.LISTED in {self.project.sandbox_network, saved.sandbox_network}
