@@ -19,6 +19,7 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 from tests.support.sample_changes import PASSED, add_backlog, add_landed, begin_task, pause_worker, sample_change
 
 from claudebench.cli.output.errors import CONFLICT
+from claudebench.testing import eventually
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.model import DIFF_BYTES_MAX, LANDED, RoundState
@@ -215,7 +216,7 @@ async def test_a_drop_states_that_a_landed_dependant_needs_an_answer(morning: Mo
 
     warning = (await morning.review("drop", "t-1", code=CONFLICT)).err
     assert "t-2 depends on t-1, and would wait for your decision" in warning
-    assert "t-2 depends on t-1, and waits for your decision" in (await morning.review("drop", "t-1", "--yes")).out
+    assert "t-2 depends on t-1, and will wait for your decision" in (await morning.review("drop", "t-1", "--yes")).out
     assert await morning.statuses() == {"t-2": "question"}
 
 
@@ -233,10 +234,29 @@ async def test_a_drop_waits_for_no_check(morning: Morning) -> None:
     await morning.work("touch a", "touch b")
 
     async with queue_up(morning.state_dir / "queue"):  # as during a check
-        assert f"{LANDED} keeps its commit until" in (await morning.review("drop", "t-1")).out
+        assert f"{LANDED} may keep its commit" in (await morning.review("drop", "t-1")).out
     assert "a change was removed since the check" in (await morning.review()).out
     await morning.work()
     assert morning.files(LANDED) == ["b"]
+
+
+async def test_a_drop_during_a_merge_is_refused(morning: Morning) -> None:
+    """Once a merge writes the user's files, its change is merged, and no drop claims otherwise."""
+    await morning.work("touch a")
+    has_begun = morning.top.with_name("has-begun")
+    may_end = morning.top.with_name("may-end")
+    smudge = f"touch {has_begun}; until test -e {may_end}; do sleep 0.05; done; cat"
+    git(morning.top, "config", "filter.slow.smudge", f'if test "$PWD" = {morning.top}; then {smudge}; else cat; fi')
+    write_files(morning.top, {".git/info/attributes": "a filter=slow\n"})
+
+    merge = asyncio.create_task(morning.review("merge", "--yes"))
+    await eventually(has_begun.exists, 60)
+    drop = asyncio.create_task(morning.review("drop", "t-1", "--yes", code=CONFLICT))
+    await eventually(lambda: git(morning.top, "branch", "--list", "claudebench/*t-1*"), 60)
+    may_end.touch()
+
+    assert "merged t-1" in (await merge).out
+    assert "t-1 is already merged" in (await drop).err
 
 
 async def test_review_claims_no_pass_on_a_target_that_has_moved(morning: Morning) -> None:

@@ -104,7 +104,7 @@ def describe_drop(drop: ReviewDrop) -> Iterator[str]:
     for task in drop.dependents:
         yield f"{task.id} depends on it, and waits for your decision: {shorten(task.text)}"
     if drop.needs_rebuild:
-        yield f"{LANDED} keeps its commit until a worker or the next merge rebuilds that branch"
+        yield f"{LANDED} may keep its commit until a worker rebuilds that branch"
 
 
 def describe_content(forecast: MergeForecast) -> Iterator[str]:
@@ -173,11 +173,11 @@ def _describe_evictions(
         if is_drop and change.conflicts:  # after a merge, the conflict can also be with the user's own commits
             reason = f"changes the same lines in {list_names(change.conflicts)}"
         if change.state is not ChangeState.EVICTED:
-            outcome = "would be set aside" if is_forecast else "is set aside"
+            outcome = "be set aside"
         elif change.needs_answer:
-            outcome = "would wait for your decision" if is_forecast else "waits for your decision"
+            outcome = "wait for your decision"
         elif change.conflicts:
-            outcome = "would go back to its agent" if is_forecast else "goes back to its agent"
+            outcome = "go back to its agent"
         else:
-            outcome = "would go back to the queue" if is_forecast else "is back in the queue"
-        yield f"{change.id} {reason}, and {outcome}"
+            outcome = "go back to the queue"
+        yield f"{change.id} {reason}, and {'would' if is_forecast else 'will'} {outcome}"

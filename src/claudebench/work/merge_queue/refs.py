@@ -143,6 +143,7 @@ class LandingRefs:
         self.target_name = name_target(project)
         self._state_dir = name_state_dir(common_dir)
         self._checkout_lock = self._state_dir / "checkout.lock"
+        self._merge_lock = self._state_dir / "merge.lock"
         # The locks of the series' turn, on this machine and on the server.
         self.turn_folder = self._state_dir / "queue"
         self.turn_lock = "landing"
@@ -384,6 +385,13 @@ class LandingRefs:
                 await self._git.run(*FETCH, ".", f"{new}:{ref}")  # unlike update-ref, it refuses during a rebase
         except (GitError, OSError) as error:
             raise Conflict(f"Nothing was merged. {explain_failure(error)} Then merge again.") from None
+
+    @asynccontextmanager
+    async def lock_merges(self) -> AsyncIterator[None]:
+        """Order this clone's merges and drops. A merge holds this from its confirmation until the target has moved."""
+        async with _locked(self._merge_lock):
+            await self.require_idle_checkout(wait=True)
+            yield
 
     async def require_idle_checkout(self, *, wait: bool) -> None:
         """Wait until a killed process's merge is finished or undone. Without `wait`, raise `Conflict`."""

@@ -176,13 +176,16 @@ class TargetMerger:
             ChangeRevision(id=change.id, revision=change.revision, digest=approvals[change.id] if approvals else None)
             for change in changes.values()
         ]
-        if refused := await self._series.records.confirm(claims, base=start.base):
-            names = list_names([changes[change_id].name for change_id in refused])
-            cause = f"the approval of {names} has ended" if approvals else f"someone has rejected or dropped {names}"
-            raise Conflict(f"Nothing was merged, because {cause} during the check.")
         new_target = top_of(view.tips.target, checked.commits)
         changed_paths = await self._repository.git.changed_paths(start.old_target or view.tips.target, new_target)
-        await self._series.refs.move_local_target(start.old_target, new_target)
+        async with self._series.refs.lock_merges():
+            if refused := await self._series.records.confirm(claims, base=start.base):
+                names = list_names([changes[change_id].name for change_id in refused])
+                cause = (
+                    f"the approval of {names} has ended" if approvals else f"someone has rejected or dropped {names}"
+                )
+                raise Conflict(f"Nothing was merged, because {cause} during the check.")
+            await self._series.refs.move_local_target(start.old_target, new_target)
 
         failing = [removal for removal in checked.removals if removal.change.id in proposal.digests]
         result = MergeResult(

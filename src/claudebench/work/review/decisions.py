@@ -33,7 +33,13 @@ from claudebench.work.model import WORK_COMMAND, ReviewRemarks, is_taken_over
 from claudebench.work.review.executor import reword_or_explain
 from claudebench.work.review.items import read_item
 from claudebench.work.review.preview.source import PreviewSource, build_merge, find_pull_request
-from claudebench.work.review.repository import digest_from_git, find_change, list_open_records, list_tasks
+from claudebench.work.review.repository import (
+    digest_from_git,
+    find_change,
+    list_open_records,
+    list_tasks,
+    read_reviewed_series,
+)
 from claudebench.work.review.status import UNFINISHED
 
 if TYPE_CHECKING:
@@ -297,9 +303,7 @@ async def foresee_drop(client: Client, series: ReviewedSeries, name: str) -> Dro
     """Return what a drop would do, as far as that is known without a check."""
     change = find_change(client, series, name)
     record = change.record
-    if _is_merged(series, change):
-        advice = f'; to have it corrected, type: claudebench review reject {change.name} "REASON"'
-        raise Conflict(f"{change.name} is already merged{advice if change.task else ''}")
+    _require_unmerged(series, change)
     if not record:
         raise Conflict(f"{change.name} has no change; to cancel it, type: claudebench task cancel {change.name}")
     is_dropped = record.state is ChangeState.DROPPED
@@ -310,6 +314,12 @@ async def foresee_drop(client: Client, series: ReviewedSeries, name: str) -> Dro
         return await _foresee_pull_request_drop(client, change, record.series)
     evictions = await series.landing.foresee_drop(series.view, [change.id])
     return DropForecast(change, list_affected(evictions), find_dependants(client, change.name).tasks, only_closes=False)
+
+
+def _require_unmerged(series: ReviewedSeries, change: NamedChange) -> None:
+    if _is_merged(series, change):
+        advice = f'; to have it corrected, type: claudebench review reject {change.name} "REASON"'
+        raise Conflict(f"{change.name} is already merged{advice if change.task else ''}")
 
 
 async def _foresee_pull_request_drop(client: Client, change: NamedChange, series_name: str) -> DropForecast:
@@ -330,9 +340,13 @@ async def drop(
             # The server must first record that it is probably merged, or the drop would cancel its task.
             await series.landing.rebuild()
     landed = _report_unrecorded(series, change)
-    record = client.change.drop(
-        change.id, instance_id=author, digest=digest, series=series.landing.name if landed else None, landed=landed
-    )
+    async with series.landing.refs.lock_merges():
+        if in_git:  # a merge may have taken it since the forecast
+            latest = await read_reviewed_series(series.repository, series.landing)
+            _require_unmerged(latest, find_change(client, latest, change.id))
+        record = client.change.drop(
+            change.id, instance_id=author, digest=digest, series=series.landing.name if landed else None, landed=landed
+        )
     result = ReviewDrop(
         id=change.name,
         branch=record.saved_branch or (change.record.saved_branch if change.record else ""),
