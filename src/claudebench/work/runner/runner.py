@@ -304,7 +304,7 @@ class MergeQueueRunner:
         else:
             attempt.take_reply(state)
             worktree.save_state()
-            leftovers = await worktree.list_late_edits() or await worktree.remove(has_landed=change.is_done)
+            leftovers = await worktree.list_late_edits() or await worktree.remove()
         if leftovers:
             path = shlex.quote(str(worktree.path))
             removal = f"git worktree remove --force {path} && git branch -D {worktree.branch}"

@@ -20,19 +20,11 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
 STARTS_AFRESH = b"[ClaudeBench: the setup has failed in a used worktree. It runs again without its earlier files]\n"
-BUILD_FOLDERS = frozenset({"dist", "build"})
 
 
-async def find_leftovers(files: WorktreeDirectory, *, has_landed: bool) -> list[str]:
-    """Return the uncommitted paths that contain something other than caches and the output of setup and check.
-
-    Once the sources have landed, the `BUILD_FOLDERS` that the project ignores can be built again too.
-    """
+async def find_leftovers(files: WorktreeDirectory) -> list[str]:
+    """Return the uncommitted paths that contain something other than caches and the output of setup and check."""
     listed = await files.list_files("--modified", "--directory")
-    if has_landed:
-        ignored = await files.git.run("ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
-        built = {name for name in ignored.split("\0") if name.endswith("/") and Path(name).name in BUILD_FOLDERS}
-        listed = [file for file in listed if file.path not in built]
     leftovers = await asyncio.to_thread(_select_unique, files, listed)
     if (files.path / ".git").is_dir():  # the agent has created a repository of its own
         leftovers.append(".git/")
@@ -54,6 +46,16 @@ async def undo_setup(files: WorktreeDirectory) -> None:
     if files.record.task_files is not None:  # an interrupted setup has not recorded its files
         files.save(setup_files=await asyncio.to_thread(files.stamp_files, untracked, set(files.record.task_files)))
     await asyncio.to_thread(_delete_reproducible, files, untracked)
+
+
+async def undo_interrupted_setup(files: WorktreeDirectory, task_files: list[str]) -> None:
+    """Do the same, and restore the tracked files that the setup has changed, or they would count as the task's work."""
+    await undo_setup(files)
+    modified = {
+        file.path for file in await files.list_files("--modified") if file.is_modified and not file.is_submodule
+    }
+    if paths := modified.difference(task_files):
+        await files.git.run("checkout-index", "--force", "-z", "--stdin", stdin=os.fsencode("\0".join(paths)))
 
 
 async def set_up_again(

@@ -48,7 +48,7 @@ from claudebench.work.worktrees.directory import (
     select_manifests,
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
-from claudebench.work.worktrees.leftovers import find_leftovers, set_up_again, trim, undo_setup
+from claudebench.work.worktrees.leftovers import find_leftovers, set_up_again, trim, undo_interrupted_setup
 from claudebench.work.worktrees.personal_instructions import remove_instructions, remove_moved_copies
 from claudebench.work.worktrees.relocation import find_former_path, follow_repository, is_orphan, report_new_path
 from claudebench.work.worktrees.temporary_folder import create_temporary_folder, delete_temporary_folder
@@ -191,7 +191,7 @@ class Worktree:
             self.files.save(task_files=None)
         snapshot = await self._save_work()
         if self.files.record.task_files is not None:  # the next setup would take half a package for a whole one
-            await undo_setup(self.files)
+            await undo_interrupted_setup(self.files, self.files.record.task_files)
         self.state.is_open_to_user |= is_for_user
         if self.files.has_switched_sandbox:  # what a sandbox has installed must not run outside it
             if not self.files.sandbox:
@@ -290,14 +290,14 @@ class Worktree:
         """Return the files of the last conflict that still have markers."""
         return [path for path in self.files.record.conflicts if self.files.has_markers(path)]
 
-    async def remove(self, *, has_landed: bool = False) -> list[str]:
+    async def remove(self) -> list[str]:
         """Delete the worktree and its branch.
 
         If that would lose uncommitted work, delete only what can be created again, and return the work's paths.
         """
         files = self.files
         files.attach()
-        if leftovers := await find_leftovers(files, has_landed=has_landed):
+        if leftovers := await find_leftovers(files):
             await trim(files)
             return leftovers
         await self.delete()

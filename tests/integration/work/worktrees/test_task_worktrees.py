@@ -488,12 +488,13 @@ async def test_an_interrupted_checkout_is_no_change(shop: Path, monkeypatch: pyt
 
 
 async def test_the_setup_runs_until_it_has_finished_once(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It runs again after a kill and for a changed manifest. What its first half made is deleted."""
+    """It runs again after a kill and for a changed manifest. What its first half did is undone."""
     kill_before_cleanup(monkeypatch)
     runs = shop.parent / "runs"
     started = asyncio.Event()
-    first_half = "mkdir .venv; touch .venv/broken half; echo half; sleep 600"
+    first_half = "mkdir .venv; touch .venv/broken half; echo half | tee tracked; sleep 600"
     setup = f"test -e {runs} || {{ echo > {runs}; {first_half}; }}; echo >> {runs}"
+    commit_files(shop, {"tracked": ""})
     worktrees = await open_worktrees(shop, setup)
     start = git(shop, "rev-parse", "HEAD")
     killed = asyncio.create_task(worktrees.check_out(TASK, start, lambda _: started.set()).__aenter__())
@@ -501,7 +502,7 @@ async def test_the_setup_runs_until_it_has_finished_once(shop: Path, monkeypatch
     killed.cancel()
 
     async with check_out(worktrees) as worktree:
-        act(worktree, "test ! -e half; test ! -e .venv; touch new; mkdir reports; touch reports/x")
+        act(worktree, "test ! -e half; test ! -e .venv; test ! -s tracked; touch new; mkdir reports; touch reports/x")
     async with check_out(worktrees) as worktree:
         await worktree.update(land(shop, {"other": ""}))
         assert len(runs.read_text()) == 2
@@ -517,15 +518,6 @@ async def test_a_setup_that_works_only_once_starts_afresh(shop: Path) -> None:
 
         assert (worktree.stale_manifests, await changes(worktree)) == ([], ["A new"])
         act(worktree, 'test ! -e .venv/old; ls .venv vendor/a reports/x "$TMPDIR/notes"')
-
-
-async def test_ignored_build_folders_keep_no_landed_worktree(shop: Path) -> None:
-    """Before the work has landed, they may be its only result."""
-    commit_files(shop, {".gitignore": "dist\n"})
-    async with check_out(await open_worktrees(shop)) as worktree:
-        act(worktree, "mkdir web/dist; touch web/dist/index.js")
-        assert await worktree.remove() == ["web/dist/"]
-        assert await worktree.remove(has_landed=True) == []
 
 
 async def test_a_failed_setup_stops_only_a_task_without_work(shop: Path) -> None:
