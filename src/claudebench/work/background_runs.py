@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 RUNS = "runs"
 STOP_COMMAND = "claudebench work --stop"
+DETACH_COMMAND = f"{WORK_COMMAND} --detach"
 LOG_COMMAND = "claudebench logs --work"
 STOP_WITHIN_S = 90.0  # running tasks get 30 s, and their programs 10 s more
 ENDED_SHOWN_S = 7 * 86_400
@@ -65,7 +66,7 @@ class BackgroundRun(msgspec.Struct, frozen=True, rename="camel"):
     Args:
         since: the Unix time at which it entered its state. For a killed run, that of its last log line.
         detail: its error, or the pauses with which it has ended.
-        command: the command line that starts it again, once it has ended.
+        command: the command line that starts it again.
     """
 
     repository: str
@@ -101,7 +102,7 @@ class BackgroundRun(msgspec.Struct, frozen=True, rename="camel"):
             last_seen = time.strftime("%A at %H:%M", time.localtime(self.since))
             return (
                 f"{subject} has ended, because {self.end_reason} · it was last active on {last_seen} · "
-                f"to read its log there: {LOG_COMMAND} · to start it again there: {self.command}"
+                f"to read its log there: {LOG_COMMAND} · to start it again there: {self.command or DETACH_COMMAND}"
             )
         age = format_duration(max(0, time.time() - self.since) * 1000)
         return f"{subject} has been {self.state} for {age} · process {self.pid} · to stop it there: {STOP_COMMAND}"
@@ -155,11 +156,8 @@ class RunFolder:
     def read(self) -> BackgroundRun | None:
         """Return the latest run, if there is one."""
         run = self._read_record()
-        if not run or (not run.has_ended and self._is_locked()):
+        if not run or run.has_ended or self._is_locked():
             return run
-        command = self.read_command() or f"{WORK_COMMAND} --detach"
-        if run.has_ended:
-            return msgspec.structs.replace(run, command=command)
         if run != self._read_record():  # it has just ended, or another one has begun
             return self.read()
         import psutil  # noqa: PLC0415 - slow to import
@@ -168,7 +166,7 @@ class RunFolder:
         last_active = run.since
         with suppress(FileNotFoundError):
             last_active = max(last_active, self.log.stat().st_mtime)
-        return msgspec.structs.replace(run, state=state, since=last_active, command=command)
+        return msgspec.structs.replace(run, state=state, since=last_active)
 
     def is_recent(self) -> bool:
         """Return whether the run is alive, or was so recently that its end is news."""

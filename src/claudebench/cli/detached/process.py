@@ -139,7 +139,7 @@ class DetachedRun:
     def on_start(self, client: AsyncClient) -> None:
         """Leave the terminal, and let the waiting command return."""
         log = RunLog(self._folder.log)
-        self._run = replace(self._run, url=client.url, workspace=client.workspace)
+        self._run = replace(self._run, url=client.url, workspace=client.workspace, command=self._folder.read_command())
         self._leave_terminal(log)
         self._record(BackgroundState.RUNNING)
         Thread(target=self._report_start, args=(client,)).start()

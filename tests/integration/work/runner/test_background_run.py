@@ -256,6 +256,18 @@ async def test_a_killed_run_is_shown_as_ended(shop: BackgroundShop) -> None:
     assert await shop.start() != pid
 
 
+async def test_a_killed_run_keeps_its_own_command(shop: BackgroundShop) -> None:
+    """A run in a terminal that has begun later does not replace it."""
+    pid = await shop.start("--agents", "2")
+    await shop.run("work", "--until-empty", *shop.backlog.address, *shop.backlog.program)
+    os.kill(pid, signal.SIGKILL)
+    await shop.wait_for_state("killed")
+
+    (run,) = await shop.read_runs()
+
+    assert run["command"].startswith("claudebench work --detach --agents 2 ")
+
+
 async def test_advice_repeats_the_command_of_a_killed_run(shop: BackgroundShop) -> None:
     """The home screen and review report its end until the next run, and name its options, except saved ones."""
     address = shop.backlog.address
