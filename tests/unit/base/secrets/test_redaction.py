@@ -89,6 +89,7 @@ gh secret set NPM <<< "{S}"
 gh api /user -H "Authorization: token {S}"
 aws configure set aws_secret_access_key {S}
 aws configure set profile.work.aws_session_token {S}
+aws configure set --profile work aws_session_token {S}
 aws secretsmanager create-secret --name db --secret-string {S}
 aws ssm put-parameter --name db --type SecureString --value {S}
 AWS_SECRET_ACCESS_KEY={S} aws s3 ls
@@ -325,6 +326,8 @@ model --max-tokens 4096 --token-limit=10
 echo cm0gLXJmIC90bXAvYnVpbGQ= | base64 -d
 echo "Signature: see the docs"
 npm config set registry https://registry.npmjs.org
+set the secret key of the app, so that password reset links expire
+Please set SECRET_KEY before you start
 poetry config virtualenvs.create true
 kubectl create secret generic db --from-file=config.json
 git config credential.helper store
