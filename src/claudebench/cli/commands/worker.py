@@ -54,6 +54,7 @@ from claudebench.work.runner.project.sandbox_choice import (
 from claudebench.work.runner.project.target_change import require_target_name
 from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.hooks.discovery import list_off_switches
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -308,8 +309,9 @@ def _record_start(context: click.Context) -> None:
             words += [option] if item is True else [option, str(item)]
     if program := context.params["command"]:
         words += ["--", *program]
+    line = " ".join([*list_off_switches(), shlex.join(words)])
     with suppress(OSError, SettingsError):  # the run does not need it
-        find_run_folder(load().data_dir).record_start(mask_text(shlex.join(words)))
+        find_run_folder(load().data_dir).record_start(mask_text(line))
 
 
 @click.command(

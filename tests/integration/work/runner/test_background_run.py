@@ -257,15 +257,17 @@ async def test_a_killed_run_is_shown_as_ended(shop: BackgroundShop) -> None:
 
 
 async def test_a_killed_run_keeps_its_own_command(shop: BackgroundShop) -> None:
-    """A run in a terminal that has begun later does not replace it."""
-    pid = await shop.start("--agents", "2")
+    """It has the variables that skip hooks. A run in a terminal that has begun later does not replace it."""
+    shop.environment["SKIP"] = "pre-commit"
+    started = await shop.run_fresh(*shop.start_words("--json", "--agents", "2"))
+    pid = json.loads(started.out.splitlines()[-1])["pid"]
     await shop.run("work", "--until-empty", *shop.backlog.address, *shop.backlog.program)
     os.kill(pid, signal.SIGKILL)
     await shop.wait_for_state("killed")
 
     (run,) = await shop.read_runs()
 
-    assert run["command"].startswith("claudebench work --detach --agents 2 ")
+    assert run["command"].startswith("SKIP=pre-commit claudebench work --detach --agents 2 ")
 
 
 async def test_advice_repeats_the_command_of_a_killed_run(shop: BackgroundShop) -> None:

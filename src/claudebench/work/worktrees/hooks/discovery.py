@@ -102,6 +102,12 @@ def is_switched_off(hook: CommitHook) -> bool:
     return hook.name in skipped or not variables.isdisjoint(OFF_SWITCHES.get(hook.source, ()))
 
 
+def list_off_switches() -> list[str]:
+    """Return this process's variables that switch hooks off, as a shell's assignments."""
+    names = {"SKIP"} | {switch.partition("=")[0] for switches in OFF_SWITCHES.values() for switch in switches}
+    return [f"{name}={shlex.quote(os.environ[name])}" for name in sorted(names) if os.environ.get(name)]
+
+
 def _find_installed(checkout: Checkout, directory: Path, name: str) -> CommitHook | None:
     file = directory / name
     if not file.is_file() or not os.access(file, os.X_OK):
