@@ -34,6 +34,9 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.repository import Repository
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
 
+APPROVAL_ENDED = "the approval of {} has ended"
+DECIDED_MEANWHILE = "someone has rejected or dropped {}"
+
 
 class MergeProposal(NamedTuple):
     """What a merge would do, as far as that is known without a check.
@@ -181,10 +184,8 @@ class TargetMerger:
         async with self._series.refs.lock_merges():
             if refused := await self._series.records.confirm(claims, base=start.base):
                 names = list_names([changes[change_id].name for change_id in refused])
-                cause = (
-                    f"the approval of {names} has ended" if approvals else f"someone has rejected or dropped {names}"
-                )
-                raise Conflict(f"Nothing was merged, because {cause} during the check.")
+                cause = APPROVAL_ENDED if approvals else DECIDED_MEANWHILE
+                raise Conflict(f"Nothing was merged, because {cause.format(names)} during the check.")
             await self._series.refs.move_local_target(start.old_target, new_target)
 
         failing = [removal for removal in checked.removals if removal.change.id in proposal.digests]

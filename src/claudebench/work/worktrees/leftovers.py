@@ -49,11 +49,10 @@ async def undo_setup(files: WorktreeDirectory) -> None:
 
 
 async def undo_interrupted_setup(files: WorktreeDirectory, task_files: list[str]) -> None:
-    """Do the same, and restore the tracked files that the setup has changed, or they would count as the task's work."""
+    """Delete what a killed setup has created, and restore what it has changed, so that neither counts as work."""
     await undo_setup(files)
-    modified = {
-        file.path for file in await files.list_files("--modified") if file.is_modified and not file.is_submodule
-    }
+    listed = await files.list_files("--modified")
+    modified = {file.path for file in listed if file.is_modified and not file.is_submodule}
     if paths := modified.difference(task_files):
         await files.git.run("checkout-index", "--force", "-z", "--stdin", stdin=os.fsencode("\0".join(paths)))
 
