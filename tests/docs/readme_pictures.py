@@ -150,7 +150,6 @@ async def record(ada: Newcomer, shop: Path) -> str:
     code, listed = await ada.type("claudebench undo --json", shop)
     assert not code, listed
     await recording.type(f"claudebench undo {json.loads(listed)['calls'][0]['instanceId']}")
-    await recording.type("claudebench usage")
     return "".join(f"{json.dumps(event)}\n" for event in recording.events)
 
 
