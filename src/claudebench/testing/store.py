@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
+# With `appendfsync everysec`, a kill during a slow sync would lose acknowledged writes: see `core.store.fsync`.
 CONFIG = """\
 port {port}
 bind 127.0.0.1
@@ -29,7 +30,7 @@ requirepass {password}
 dir "{folder}"
 save ""
 appendonly yes
-appendfsync everysec
+appendfsync no
 maxmemory-policy noeviction
 """
 READY_WITHIN_S = 60.0

@@ -269,7 +269,7 @@ class Fleet:
 @pytest.fixture
 async def fleet(tmp_path: Path) -> AsyncIterator[Fleet]:
     """A fleet without writers."""
-    async with Store(tmp_path / "store", config="appendfsync no\n") as store, AsyncExitStack() as closing:
+    async with Store(tmp_path / "store") as store, AsyncExitStack() as closing:
         yield Fleet(tmp_path, store, closing)
 
 
