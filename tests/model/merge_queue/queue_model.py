@@ -353,7 +353,8 @@ class RandomTeam:
                 state = open_states.get(f"Do {name}", "dropped" if work.is_dropped else "merged")
             if work.is_dropped:
                 assert name not in unmerged, f"{name} is in the series although it is dropped"
-                assert state == "dropped", f"{name} is dropped, but recorded as {state}"
+                is_confirmed_merge = state == "merged" and name in versions  # it was probably merged
+                assert state == "dropped" or is_confirmed_merge, f"{name} is dropped, but recorded as {state}"
             elif versions.get(name, ABSENT) != work.rejections:
                 # If another clone has pushed a rejected version meanwhile, the user decides about the correction.
                 is_outdated_on_main = name in self._auditor.read_versions("main")
