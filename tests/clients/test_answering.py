@@ -35,9 +35,8 @@ async def test_a_key_of_the_screen_closes_the_dialog_of_the_agent(user: User, se
             return len(api.results) == count
 
         await eventually(lambda: is_answered(screen, "y", 1))
-        agent.output = ""
         await screen.shows("touch two")
-        await agent.has_shown("Do you want to proceed")
+        await agent.has_shown("touch two .* Do you want to proceed")
         await eventually(lambda: is_answered(agent, "\r", 2))
         await eventually(lambda: "asks for your approval" not in screen.text)
 
