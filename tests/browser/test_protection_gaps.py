@@ -12,7 +12,7 @@ from tests.browser.conftest import open_page
 from tests.browser.sample_team import SampleTeam
 from tests.browser.test_undo_dialog import check_looks
 from tests.support.timeouts import PATIENT_SNAPSHOTS
-from tests.support.undo import Developer, create_shop, run_shell, wait_for_gaps, write_files
+from tests.support.undo import Developer, add_too_many_photos, create_shop, run_shell, wait_for_gaps, write_files
 
 from claudebench.testing import serve
 
@@ -30,8 +30,7 @@ async def test_gaps_come_and_go_without_a_reload(browser: Browser, tmp_path: Pat
     write_files(lab, {".gitignore": "data/\n", "data/set.bin": "", "rows.csv": ""})
     for name in ("data/set.bin", "rows.csv"):
         os.truncate(lab / name, 1_200_000_000)
-    for number in range(20):
-        (lab / f"docs/{number}.jpg").write_bytes(os.urandom(1_000_000))
+    add_too_many_photos(lab)
     async with AsyncExitStack() as closing:
         env = {**PATIENT_SNAPSHOTS, "CLAUDEBENCH_UNDO_MAX_MB": "16"}
         team = SampleTeam(await closing.enter_async_context(serve(tmp_path / "data", env=env)), tmp_path, closing, None)

@@ -80,6 +80,14 @@ def create_shop(path: Path) -> Path:
     return path
 
 
+def add_too_many_photos(checkout: Path) -> None:
+    """Add more photos to `docs/` than snapshots of 16 MB can hold."""
+    # A photo must be smaller than the space between FIRST_SCAN_SHARE and SOURCE_SHARE, as all files in a database of
+    # the default size are. Otherwise the last copy in the background can take the space that the scan needs for `.git`.
+    for number in range(80):
+        (checkout / f"docs/{number}.jpg").write_bytes(os.urandom(250_000))
+
+
 def read_tree(root: Path) -> dict[str, tuple[str, str]]:
     """Return the mode and the hash or target of everything in a directory, without `.git`."""
     found = {}

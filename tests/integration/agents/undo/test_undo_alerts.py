@@ -9,7 +9,16 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.support.pages import read_page
 from tests.support.timeouts import PATIENT_SNAPSHOTS
-from tests.support.undo import Developer, create_shop, list_calls, run_shell, undo, wait_for_gaps, write_files
+from tests.support.undo import (
+    Developer,
+    add_too_many_photos,
+    create_shop,
+    list_calls,
+    run_shell,
+    undo,
+    wait_for_gaps,
+    write_files,
+)
 from tests.support.undo_requests import LocalSnapshots
 
 from claudebench.agents.undo import background_losses
@@ -173,8 +182,7 @@ async def test_a_checkout_that_does_not_fit(
     agents: RawClient, operator: RawClient, shop: Path, shared: Server, workspace: str
 ) -> None:
     """The screen and the dashboard show it until the cause is gone, and other workspaces do not."""
-    for number in range(20):
-        (shop / f"docs/{number}.jpg").write_bytes(os.urandom(1_000_000))
+    add_too_many_photos(shop)
     ada = await Developer(agents, shop).join()
     await ada.hook("SessionStart", source="startup")
 
