@@ -11,7 +11,9 @@ even if the same process takes the partition again.
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict, deque
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar
 
@@ -20,17 +22,18 @@ import msgspec
 from claudebench.core.delivery.bus import BusDependencies, BusScope, ConsumerPool, DeliveryLosses
 from claudebench.core.delivery.consumer import Consumer
 from claudebench.core.delivery.dead_letters import DEAD_RETRIED
-from claudebench.core.log.cursors import partition_of
+from claudebench.core.log.cursors import PartitionLease, partition_of
 from claudebench.core.log.position import BEGINNING, parse_position
 from claudebench.core.log.stream import decode_event
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from claudebench.core.delivery.consumer import ConsumerConfig, HeldPartition
     from claudebench.core.delivery.subscription import Subscription
-    from claudebench.core.log.cursors import Cursors, PartitionAssignment, PartitionLease
+    from claudebench.core.log.cursors import Cursor, Cursors, PartitionAssignment
     from claudebench.core.log.event import Event
     from claudebench.core.log.stream import EventLog, EventPage
 
@@ -52,6 +55,8 @@ class LiveConsumer(Consumer):
         self._queued_bytes = 0
         self._last_received = BEGINNING
         self._early: defaultdict[int, deque[Event]] = defaultdict(deque)  # received while the log is still being read
+        self._last_request: asyncio.Task[PartitionAssignment] | None = None
+        self._unstarted: list[Cursor] = []  # partitions that the store has assigned, and that have no worker yet
 
     def receive(self, event: Event) -> None:
         """Queue a published event if this process holds its partition."""
@@ -77,15 +82,44 @@ class LiveConsumer(Consumer):
 
     async def _take(self, fences: dict[int, int]) -> PartitionAssignment:
         """Renew and take partitions for at-most-once delivery, which skips the events that a dead holder missed."""
+        self._last_request = asyncio.create_task(self._request_partitions(fences), name="take partitions")
+        # A consumer that stops meanwhile still needs the reply, to release the partitions that it has just taken.
+        return await asyncio.shield(self._last_request)
+
+    async def _request_partitions(self, fences: dict[int, int]) -> PartitionAssignment:
+        await self._release_unstarted()
         config = self._config
         arguments = (config.workspace, config.name, self._holder, config.lease_ms, config.epoch)
-        return await self._cursors.take(*arguments, fences=fences, live=True)
+        assignment = await self._cursors.take(*arguments, fences=fences, live=True)
+        self._unstarted = [cursor for cursor in assignment.cursors if cursor.fence != fences.get(cursor.partition)]
+        return assignment
+
+    def _apply_assignment(self, assignment: PartitionAssignment, sent_fences: dict[int, int], until_s: float) -> None:
+        self._unstarted = []
+        super()._apply_assignment(assignment, sent_fences, until_s)
+
+    async def _release_unstarted(self) -> None:
+        """Release the partitions that a stop or a pause kept from starting, so that their events are not skipped."""
+        for cursor in self._unstarted:
+            lease = PartitionLease(self._config.name, cursor.partition, self._holder, cursor.fence, "")
+            await self._cursors.release(self._config.workspace, lease)
+        self._unstarted = []
+
+    async def _leave(self) -> None:
+        if self._last_request:
+            with suppress(ClaudeBenchError):
+                await self._last_request
+        with suppress(ClaudeBenchError):
+            await self._release_unstarted()
+        await super()._leave()
 
     async def _read_page(self) -> EventPage | None:
         """Read the log up to its end once; after that, the partition receives published events."""
+        # A partition that is taken during the read needs another one: it has missed the events published in between.
+        held_before = set(self.held.values())
         page = await super()._read_page()
         if page and not page.has_more:
-            for partition in self.held.values():
+            for partition in held_before.intersection(self.held.values()):
                 if self._reads_log(partition) and parse_position(partition.seen) >= parse_position(page.next):
                     self._go_live(partition)
         return page
