@@ -183,12 +183,15 @@ class Consumer:
             await asyncio.wait(workers, timeout=self.grace_s)
 
     async def _leave(self) -> None:
-        """Cancel the workers, release their partitions, and leave the group."""
+        await self._release_all()
+        with suppress(ClaudeBenchError):
+            await self._cursors.leave(self._config.workspace, self._config.name, self._holder)
+
+    async def _release_all(self) -> None:
+        """Cancel the workers, and release their partitions."""
         for partition in list(self.held.values()):
             self._lose(partition)
             await self._release_when_idle(partition)
-        with suppress(ClaudeBenchError):
-            await self._cursors.leave(self._config.workspace, self._config.name, self._holder)
 
     def _revoke(self, partition: HeldPartition) -> None:
         """Drop a partition's waiting events, and make its worker end after the current event."""

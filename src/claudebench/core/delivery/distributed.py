@@ -105,13 +105,12 @@ class LiveConsumer(Consumer):
             await self._cursors.release(self._config.workspace, lease)
         self._unstarted = []
 
-    async def _leave(self) -> None:
+    async def _release_all(self) -> None:
+        await super()._release_all()
         if self._last_request:
-            with suppress(ClaudeBenchError):
-                await self._last_request
+            await asyncio.gather(self._last_request, return_exceptions=True)
         with suppress(ClaudeBenchError):
             await self._release_unstarted()
-        await super()._leave()
 
     async def _read_page(self) -> EventPage | None:
         """Read the log up to its end once; after that, the partition receives published events."""
@@ -145,7 +144,8 @@ class LiveConsumer(Consumer):
         await super()._commit_idle()
 
     def _release_position(self, partition: HeldPartition) -> str:
-        return partition.busy_with or partition.handled  # at most once: an interrupted event is not delivered again
+        # At most once: an interrupted event is not delivered again. A retried dead letter is older than `handled`.
+        return max(partition.busy_with, partition.handled, key=parse_position)
 
     def _commit_position(self, partition: HeldPartition) -> str:
         """Return the position to commit. A live partition first advances `seen` to the last published event."""

@@ -23,6 +23,7 @@ from claudebench.core.delivery.subscription import (
     Subscription,
 )
 from claudebench.core.log.cursors import Cursors, PartitionLease
+from claudebench.core.log.position import parse_position
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
@@ -430,6 +431,37 @@ async def test_a_lost_release_delivers_no_event_twice(subscriber: RecordingSubsc
         await asyncio.wait((running,))
 
     assert subscriber.handled == ["one", "two"]
+
+
+async def test_an_interrupted_retry_delivers_no_event_twice(subscriber: RecordingSubscriber) -> None:
+    """A distributed consumer that stops during the retry of a dead letter keeps the position of later events."""
+    subscriber.subscription = Subscription("g", MINE, subscriber.handle, 0, QUICK, timeout_s=600, partitions=1)
+    subscriber.failing.add("bad")
+    bad, good = await subscriber.emit("bad", "good")
+    config = ConsumerConfig(
+        subscriber.workspace,
+        "g",
+        subscriber.deliverer().deliver,
+        1,
+        lease_ms=60_000,
+        accepts=subscriber.subscription.type_filter.match,
+        dead_letters=subscriber.dead_letter_store,
+        commits_at_once=False,
+    )
+    consumer = LiveConsumer(subscriber.log, subscriber.cursors, "here", config, DeliveryLosses())
+    running = asyncio.create_task(consumer.run())
+    await eventually(lambda: subscriber.handled == ["good"])
+
+    subscriber.failing.clear()
+    subscriber.hanging.add("bad")
+    await subscriber.dead_letter_store.retry(Origin(subscriber.workspace), "g", bad)
+    consumer.receive((await subscriber.log.page(subscriber.workspace, "", 10)).events[-1])
+    await eventually(lambda: subscriber.attempts[-1] == ("bad", 1))
+    running.cancel()
+    await asyncio.wait((running,))
+
+    (cursor,) = (await subscriber.cursors.take(subscriber.workspace, "g", "next", LEASE_MS)).cursors
+    assert parse_position(cursor.position) >= parse_position(good)
 
 
 def is_live(consumer: Consumer) -> bool:

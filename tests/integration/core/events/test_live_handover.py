@@ -115,6 +115,22 @@ async def test_a_consumer_stops_while_it_takes_partitions(group: LiveGroup) -> N
     assert group.handled == ["waiting"]
 
 
+async def test_a_late_renewal_does_not_delay_the_release(group: LiveGroup) -> None:
+    """A stopping consumer releases its running partitions before it waits for the reply to its last request."""
+
+    async def are_released() -> bool:
+        return not any(lag.holder for lag in await group.cursors.lag(group.workspace, "g")) and not consumer.held
+
+    async with group.consuming("first") as consumer:
+        await wait_until_caught_up(consumer)
+        group.connection.late_script = TAKE
+        await group.connection.has_run.wait()
+        released = asyncio.create_task(eventually(are_released))
+        released.add_done_callback(lambda _: group.connection.may_reply.set())
+
+    assert await released
+
+
 async def test_a_consumer_takes_partitions_during_a_pause(group: LiveGroup) -> None:
     """A consumer that could not start its partitions gets their events after the pause."""
     pauses = iter([True])
