@@ -80,7 +80,7 @@ def _configure_hypothesis(*, is_soak: bool) -> None:
     """Use a fixed seed and few examples, except in `soak` runs. Examples have no time limit.
 
     Hypothesis also draws the texts and the numbers from 100 upwards that it finds in our source. A test whose examples
-    must not change with the source therefore draws only small numbers, or from a list.
+    must not change with the source therefore draws only small numbers, or from a list of under 100 items.
     """
     settings.register_profile(
         "claudebench",

@@ -244,6 +244,14 @@ BEFORE = [prefix for prefix in PREFIXES if not parse(f"{prefix}c1").uncertain]
 DEPTH = 2
 
 
+def from_long_list(texts: list[str]) -> st.SearchStrategy[str]:
+    """Choose a text with two small numbers. A larger index would draw the source's numbers: see conftest.py."""
+    return st.one_of([st.sampled_from(texts[first::10]) for first in range(10)])
+
+
+TEMPLATES = from_long_list(FOLLOWED)
+
+
 def filled(draw: st.DrawFn, template: str, depth: int) -> str:
     """Return the template with every placeholder replaced."""
 
@@ -261,7 +269,7 @@ def filled(draw: st.DrawFn, template: str, depth: int) -> str:
 def a_line(draw: st.DrawFn, depth: int) -> str:
     """Return a line with other lines nested up to `depth` levels."""
     if depth > 0 and draw(st.integers(0, 2)):
-        return filled(draw, draw(st.sampled_from(FOLLOWED)), depth)
+        return filled(draw, draw(TEMPLATES), depth)
     words = draw(st.lists(st.sampled_from(OPEN if depth > 0 else FLAT), max_size=3 if depth > 0 else 1))
     parts = [
         draw(st.sampled_from(BEFORE)),
@@ -275,7 +283,7 @@ def a_line(draw: st.DrawFn, depth: int) -> str:
 @st.composite
 def lines(draw: st.DrawFn) -> str:
     """A line that is nearly always valid."""
-    return filled(draw, draw(st.sampled_from(FOLLOWED)), DEPTH)
+    return filled(draw, draw(TEMPLATES), DEPTH)
 
 
 INSERTS = [
@@ -406,7 +414,7 @@ TOKENS = [
 def soup(draw: st.DrawFn) -> str:
     """Operators and words in random order. Few of these lines are useful, but bash runs some of them."""
     return "".join(
-        draw(st.lists(st.sampled_from([*TOKENS, *(f"{token} " for token in TOKENS)]), min_size=2, max_size=14))
+        draw(st.lists(from_long_list([*TOKENS, *(f"{token} " for token in TOKENS)]), min_size=2, max_size=14))
     )
 
 
