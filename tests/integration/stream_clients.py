@@ -65,7 +65,8 @@ async def open_websocket(server: Server, workspace: str = "", **options: Any) ->
 @asynccontextmanager
 async def open_subscribed(server: Server, *patterns: str, **about: Any) -> AsyncIterator[WebSocketClient]:
     """Open a WebSocket and subscribe; `about` has further fields of the subscribe frame."""
-    async with open_websocket(server) as opened:
+    # With pings, the client would close a socket whose reading a test has paused for 40 seconds.
+    async with open_websocket(server, ping_interval=None) as opened:
         answer = await opened.request(type="subscribe", patterns=patterns or ["*"], **about)
         assert answer["type"] == "subscribed"
         yield opened

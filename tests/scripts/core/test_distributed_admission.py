@@ -118,7 +118,8 @@ async def test_every_script_can_be_checked(server: ServerProcess) -> None:
     """The store accepts each script with the check before it."""
     texts = [text.after(ADMIT) for script in SCRIPTS for text in script.texts]
 
-    hashes = await asyncio.gather(*(server.connection.command("SCRIPT", "LOAD", each.text) for each in texts))
+    # One at a time, because a command's timeout includes its wait behind the others.
+    hashes = [await server.connection.command("SCRIPT", "LOAD", script.text) for script in texts]
 
     assert [each.decode() for each in hashes] == [each.sha for each in texts]
 
