@@ -67,6 +67,18 @@ class LimitedContextApi(ScriptedApi):
         return super().next_step(request, prompts, results)
 
 
+class ResettingApi(ScriptedApi):
+    """While it `is_down`, drops the connection of each request that has a tool result."""
+
+    is_down = True
+
+    def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
+        """Return the next step, unless the connection is dropped."""
+        if self.is_down and results:
+            raise ConnectionResetError
+        return super().next_step(request, prompts, results)
+
+
 @pytest_asyncio.fixture
 async def server(tmp_path: Path) -> AsyncIterator[Server]:
     """A server on which a call waits for its approval."""
@@ -110,6 +122,20 @@ async def test_a_refusal_pauses_the_agent(agent: str, status: int, user: User, c
     assert f"{agent.removesuffix('-code')} continues" in output
     assert files == ["first.py", "second.py"]
     assert "42-written" in json.dumps(api.request)
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_a_dropped_connection_pauses_the_agent(agent: str, user: User, client: RawClient) -> None:
+    """The task keeps its attempt and its conversation, although the failure has no HTTP status."""
+    with ResettingApi([shell(agent, "touch first.py"), *finishing_steps(agent)]) as api:
+        async with start_worker(user, {agent: api}, SHORT_PAUSES) as worker:
+            paused = await read_until(Session(worker, api), "is paused")
+            api.is_down = False
+            output, files = await wait_for_landing(worker, client)
+
+    assert OUTAGE in paused
+    assert "begins a new one" not in output
+    assert files == ["first.py", "second.py"]
 
 
 @pytest.mark.needs("bwrap")

@@ -25,6 +25,7 @@ class AgentActivity:
     Args:
         has_answered: its model has produced output in this run.
         has_open_request: the client has reported a model request that is open or being retried.
+        failed_requests: the model requests that have failed since the last output. Only Codex's are counted.
         is_in_turn: a turn has begun and not ended. It is set for clients that report no requests: during a turn, they
             wait for their model unless a tool call is open.
         has_background_job: the client may be waiting for a job that it has started in the background.
@@ -35,6 +36,7 @@ class AgentActivity:
 
     has_answered: bool = False
     has_open_request: bool = False
+    failed_requests: int = 0
     is_in_turn: bool = False
     has_background_job: bool = False
     open_calls: set[str] = field(default_factory=set)
@@ -45,6 +47,7 @@ class AgentActivity:
         """Record output of the model. Unless it `is_complete`, the request stays open."""
         self.has_answered = True
         self.has_open_request = not is_complete
+        self.failed_requests = 0
         self.progress += 1
 
     def open_call(self, call_id: str) -> None:

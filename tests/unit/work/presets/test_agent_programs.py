@@ -254,6 +254,22 @@ def test_only_the_last_turn_of_codex_counts(home: Path) -> None:
         assert limit_reset(run(wrap_command(["codex", "exec"]), "session id: a-1", code=1)) == reset
 
 
+def test_an_error_that_codex_has_retried_is_an_outage(home: Path) -> None:
+    """Codex names no cause for a reset connection. Retries from which it has recovered do not count."""
+    unnamed = {"type": "task_complete", "error": {"codex_error_info": "other"}}
+    write(home / ".codex/sessions/2026/12/26/rollout-2026-12-26T02-00-00-a-1.jsonl", json.dumps({"payload": unnamed}))
+    start = {"type": "thread.started", "thread_id": "a-1"}
+    answer = {"type": "item.completed", "item": {"id": "1", "type": "agent_message", "text": "I begin."}}
+    error = {"type": "error", "message": "broken"}
+    end = {"type": "turn.failed", "error": {"message": "broken"}}
+
+    retried = run(preset("codex"), start, answer, error, error, end, code=1)
+    not_retried = run(preset("codex"), start, error, answer, error, end, code=1)
+
+    assert retried.failure_kind is FailureKind.UNREACHABLE
+    assert not_retried.failure_kind is FailureKind.TASK
+
+
 @for_each_row("name", KNOWN_AGENTS)
 def test_unexpected_output_does_no_harm(name: str) -> None:
     """A line that is no event is shown as it is, and an event with other fields raises nothing."""

@@ -38,6 +38,7 @@ MENTIONS_MAX = 500
 USED_UP = 100  # percent
 _MENTION = re.compile(r"\$([\w:-]{1,100})", re.ASCII)
 _SESSION = re.compile(r"(?m)^session id: ([\w-]+)$")  # without --json
+_UNKNOWN_CAUSE = "other"
 _KIND_BY_CAUSE = {
     "bad_request": FailureKind.CONVERSATION_UNUSABLE,
     "context_window_exceeded": FailureKind.CONVERSATION_UNUSABLE,
@@ -104,7 +105,10 @@ class CodexPreset(Preset):
             case "thread.started", _:
                 ending.conversation = event["thread_id"]
             case "turn.failed", _:
-                ending.failure = RunFailure(FailureKind.TASK, event["error"]["message"])
+                # Codex names no cause for a dropped connection, but it retries only errors that it considers temporary.
+                was_retried = ending.activity.failed_requests > 1
+                kind = FailureKind.UNREACHABLE if was_retried else FailureKind.TASK
+                ending.failure = RunFailure(kind, event["error"]["message"])
             case "error", _:  # a retry, or the error that `turn.failed` repeats
                 yield OutputText("log", event["message"])
             case "item.completed", {"type": "agent_message", "text": str(text)}:
@@ -136,7 +140,7 @@ class CodexPreset(Preset):
                         reset = max((window["resets_at"] or 0 for window in exhausted), default=0)
                     case {"type": "task_complete", "error": error}:
                         cause = error["codex_error_info"]
-        if cause:
+        if cause and cause != _UNKNOWN_CAUSE:
             message = ending.failure.message if ending.failure else ""
             ending.failure = RunFailure(_classify(cause), message, reset)
 
@@ -151,6 +155,7 @@ def _follow_activity(event: Json, activity: AgentActivity) -> None:
             activity.open_calls.clear()  # such as a development server
         case "error", _:
             activity.has_open_request = True
+            activity.failed_requests += 1
         case _, {"type": "error"}:  # a warning of the client
             pass
         case _, {"type": "todo_list"}:  # it stays open for the whole turn
