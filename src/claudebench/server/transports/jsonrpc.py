@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from types import MappingProxyType
@@ -22,7 +23,6 @@ from claudebench.server.transports.http import HttpResponse, encode_json, result
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 
-    from claudebench.core.rpc.dispatcher import Dispatcher
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
 TRANSPORT = "jsonrpc"
@@ -32,7 +32,7 @@ RpcReply = envelope.JsonRpcReply | envelope.JsonRpcErrorReply
 BatchItem = tuple[msgspec.Raw, envelope.JsonRpcRequest | ClaudeBenchError]
 QUERIES_AT_ONCE = 16
 SLICE_CALLS = 32  # the calls of a batch that start together
-SLICE_S = 0.05  # a slice whose calls wait gives up its turn after this time
+SLICE_S = 0.05  # after this time, a slice keeps its turn only until the store has caught up
 RESPONSE_BYTES_MAX = 4 * 1_048_576
 
 
@@ -113,7 +113,7 @@ async def _run_batch(batch: RunningBatch, bodies: list[msgspec.Raw]) -> HttpResp
         for body, request in chunk:
             turn = BatchTurn(turn)  # makes this call start after the previous one
             calls.append(partial(_run_request, batch, body, request, turn))
-        outcomes = await _run_in_slices(batch.access.dispatcher, calls)
+        outcomes = await _run_in_slices(batch.access, calls)
         for (_, request), outcome in zip(chunk, outcomes, strict=True):
             if reply := _encode_outcome(request, outcome):
                 replies.append(reply)
@@ -125,7 +125,7 @@ async def _run_batch(batch: RunningBatch, bodies: list[msgspec.Raw]) -> HttpResp
     return HttpResponse(200, b"[" + b",".join(replies) + b"]", result_headers(position="", age_ms=age_ms))
 
 
-async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Coroutine[Any, Any, Any]]]) -> list[Any]:
+async def _run_in_slices(access: CallerAccess, calls: Sequence[Callable[[], Coroutine[Any, Any, Any]]]) -> list[Any]:
     """Return the results or exceptions of calls. Each slice after the first takes turns with other batches.
 
     So large batches fill neither the event loop nor the queue of the store, where all other callers would wait.
@@ -134,9 +134,11 @@ async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Co
     tasks = [start(call()) for call in calls[:SLICE_CALLS]]
     try:
         for first in range(SLICE_CALLS, len(calls), SLICE_CALLS):
-            async with dispatcher.batch_slices:
+            async with access.dispatcher.batch_slices:
                 tasks += [start(call()) for call in calls[first : first + SLICE_CALLS]]
-                await asyncio.wait(tasks[first:], timeout=SLICE_S)
+                _, running = await asyncio.wait(tasks[first:], timeout=SLICE_S)
+                if running:
+                    await _wait_for_store(access)
         # Calls usually end in order, so this waits once. `gather` would run a callback for each call.
         for task in reversed(tasks):
             if not task.done():
@@ -147,6 +149,13 @@ async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Co
         await asyncio.wait(tasks)
         raise
     return [asyncio.CancelledError() if task.cancelled() else task.exception() or task.result() for task in tasks]
+
+
+async def _wait_for_store(access: CallerAccess) -> None:
+    """Wait until the workspace's store has answered all calls that were sent so far, or is unavailable."""
+    connection = access.dispatcher.log.connection.at(access.workspace)
+    with suppress(ClaudeBenchError):  # each call reports an outage itself
+        await connection.command("PING")  # replies arrive in the order of the calls
 
 
 def _encode_outcome(

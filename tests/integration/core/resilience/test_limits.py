@@ -247,8 +247,9 @@ async def test_flooding_caller_does_not_starve_another(shared: Server, asking: R
         for each in flood:
             each.timeout_s = 240  # each batch ends only with all 4,000 calls
         large = json.dumps([call] * 500).encode()
-        *_, small = await asyncio.gather(*(each.rpc(large) for each in flood), asking.rpc([call] * 40))
+        *floods, small = await asyncio.gather(*(each.rpc(large) for each in flood), asking.rpc([call] * 40))
 
+    assert {reply["error"]["message"] for replies in floods for reply in replies if "error" in reply} == set()
     assert int(small[-1]["result"]["id"].removeprefix("t-")) < 2_000
     assert (await asking.call("task.count"))["pending"] == 4_040
 

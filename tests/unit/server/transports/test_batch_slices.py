@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -49,7 +49,9 @@ async def test_a_cancelled_batch_leaves_nothing_behind(count: int) -> None:
             running.remove(number)
 
     calls = [partial(never_end, number) for number in range(count)]
-    batch = asyncio.create_task(_run_in_slices(Mock(batch_slices=slices), calls))
+    dispatcher = Mock(batch_slices=slices)
+    dispatcher.log.connection.at.return_value = AsyncMock()
+    batch = asyncio.create_task(_run_in_slices(Mock(dispatcher=dispatcher), calls))
     while len(running) < count:
         await next_stage()
 
