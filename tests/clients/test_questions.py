@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.clients.agents import AGENTS, shell
+from tests.support.terminal import AGENT_REACTS_WITHIN_S
 
 from claudebench.testing import eventually, serve
 
@@ -60,7 +61,7 @@ class Person:
 
     async def answer(self, decision: str, **options: str) -> dict[str, Any]:
         """Wait for a question and answer it."""
-        (question,) = await eventually(self.questions)
+        (question,) = await eventually(self.questions, AGENT_REACTS_WITHIN_S)
         answered: dict[str, Any] = await self.client.call(
             "approval.answer", id=question["id"], decision=decision, **options
         )

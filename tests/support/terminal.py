@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 SEQUENCE = re.compile(r"\x1b\[[?\d;]*[a-zA-Z]")
 HOME = "\x1b[H"
 NORMAL_SCREEN = "\x1b[?1049l"
+AGENT_REACTS_WITHIN_S = 240  # on a slow and busy machine, OpenCode needs more than a minute to start
 
 
 class Terminal:
@@ -66,7 +67,9 @@ class Terminal:
         """Wait for a pattern in the output of a program that moves the cursor instead of printing spaces."""
         wanted = re.compile("".join(pattern.split()))
         try:
-            await eventually(lambda: wanted.search("".join(SEQUENCE.sub("", self.output).split())))
+            await eventually(
+                lambda: wanted.search("".join(SEQUENCE.sub("", self.output).split())), AGENT_REACTS_WITHIN_S
+            )
         except AssertionError as failure:
             failure.add_note(" ".join(SEQUENCE.sub(" ", self.output).split())[-1500:])
             raise
