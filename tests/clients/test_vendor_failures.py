@@ -198,7 +198,7 @@ async def test_a_conversation_that_is_too_long_is_replaced(agent: str, user: Use
 async def test_a_silent_model_is_an_outage_and_a_long_call_is_none(agent: str, user: User, client: RawClient) -> None:
     """The agent is stopped only while it waits for its model, and then continues."""
     is_back = asyncio.Event()
-    silence_s = 2 * SILENCE_S if agent == "opencode" else SILENCE_S  # it is by far the slowest to start
+    silence_s = 2 * SILENCE_S if agent in {"opencode", "gemini"} else SILENCE_S  # the slowest to start
     long_call = shell(agent, f"sleep {silence_s + 5:.0f}; touch first.py")
     long_call[1].update({"codex": {"yield_time_ms": 30_000}}.get(agent, {}))
     constants = SHORT_PAUSES | {SILENCE_MAX_S: silence_s}
