@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 SILENCE_MAX_S = "claudebench.work.programs.activity.SILENCE_MAX_S"
 OUTAGE_PAUSE_FIRST_S = "claudebench.work.programs.pool.OUTAGE_PAUSE_FIRST_S"
+OUTAGES_MAX = "claudebench.work.programs.pool.OUTAGES_MAX"
 
 
 class VendorError(TooManyRequests):

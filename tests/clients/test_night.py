@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.clients.agents import shell, tool
-from tests.clients.failing_vendors import SILENCE_MAX_S, VendorError, limit_retries, start_worker
+from tests.clients.failing_vendors import OUTAGES_MAX, SILENCE_MAX_S, VendorError, limit_retries, start_worker
 from tests.clients.scripted_apis import SUMMARY, ScriptedApi
 from tests.integration.repositories import git, scratch_repository
 
@@ -31,7 +31,12 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.clients, pytest.mark.soak]
 TASKS = 30
 NIGHT_MAX_S = 3600
-SILENCE_S = 40.0  # in place of ten minutes
+CONSTANTS = {
+    SILENCE_MAX_S: 40.0,  # in place of ten minutes
+    # Faults are so frequent here that a task can meet five by chance, and would then wait for the user.
+    # `test_agent_failures.py` tests that question.
+    OUTAGES_MAX: 1_000,
+}
 WORK_S = 8  # of each task
 FAULTS = ("500", "503", "529", "reset", "silence")
 FAULT_LENGTHS_S = (3, 10, 30, 60, 130)
@@ -126,7 +131,7 @@ async def test_a_night_of_outages_fails_no_task(user: User, server: Server, requ
         try:
             async with (
                 asyncio.timeout(NIGHT_MAX_S),
-                start_worker(user, vendors, {SILENCE_MAX_S: SILENCE_S}, "--agents=3", "--json") as worker,
+                start_worker(user, vendors, CONSTANTS, "--agents=3", "--json") as worker,
             ):
                 assert worker.stdout
                 async for line in worker.stdout:
