@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.clients
 SHORT_PAUSES = {OUTAGE_PAUSE_FIRST_S: 1.0}
-SILENCE_S = 20.0  # longer than a client needs to start on a busy machine
+SILENCE_S = 20.0  # longer than Codex needs to start on a busy machine
 CLOSED_PORT = "http://127.0.0.1:9"
 OUTAGE = "is paused until its vendor answers again"
 LOGIN_COMMANDS = {
@@ -195,15 +195,21 @@ async def test_a_conversation_that_is_too_long_is_replaced(agent: str, user: Use
 
 
 @pytest.mark.parametrize("agent", AGENTS)
-async def test_a_silent_model_is_an_outage_and_a_long_call_is_none(agent: str, user: User, client: RawClient) -> None:
+async def test_a_silent_model_is_an_outage_and_a_long_call_is_none(
+    agent: str, user: User, client: RawClient, tmp_path: Path
+) -> None:
     """The agent is stopped only while it waits for its model, and then continues."""
     is_back = asyncio.Event()
-    silence_s = 2 * SILENCE_S if agent in {"opencode", "gemini"} else SILENCE_S  # the slowest to start
-    long_call = shell(agent, f"sleep {silence_s + 5:.0f}; touch first.py")
+    trigger = tmp_path / "client-has-started"
+
+    async def begin_counting_silence() -> None:
+        trigger.touch()
+
+    long_call = shell(agent, f"sleep {SILENCE_S + 5:.0f}; touch first.py")
     long_call[1].update({"codex": {"yield_time_ms": 30_000}}.get(agent, {}))
-    constants = SHORT_PAUSES | {SILENCE_MAX_S: silence_s}
-    with ScriptedApi([long_call, is_back.wait]) as api:
-        async with start_worker(user, {agent: api}, constants) as worker:
+    constants = SHORT_PAUSES | {SILENCE_MAX_S: SILENCE_S}
+    with ScriptedApi([begin_counting_silence, long_call, is_back.wait]) as api:
+        async with start_worker(user, {agent: api}, constants, PYTEST_SILENCE_TRIGGER=str(trigger)) as worker:
             try:
                 paused = await read_until(Session(worker, api), "is paused")
                 api.steps = finishing_steps(agent)

@@ -2,25 +2,31 @@
 
 `PYTEST_CONSTANTS` is a JSON object that replaces constants, such as
 `{"claudebench.work.runner.prompts.SLOW_CHECK_S": 0}`. With `PYTEST_AS_CLAUDE`, the script prints Claude Code's events.
+With `PYTEST_SILENCE_TRIGGER`, a path, silence counts only once that file exists, and only for one run.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import runpy
 import secrets
+from pathlib import Path
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 from claudebench.cli.caller import worktree_prefix
 from claudebench.work.presets.unattended import AgentProgram
+from claudebench.work.programs.activity import wait_for_silence
 from claudebench.work.programs.program import Program
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from claudebench.client.worker.job import OutputText
+    from claudebench.work.programs.activity import AgentActivity
+    from claudebench.work.programs.failure import RunFailure
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
 
@@ -55,7 +61,20 @@ class ScriptedClaude(AgentProgram):
         return Program.launch(self, assignment)._replace(variables=variables)
 
 
+async def wait_for_silence_after_trigger(
+    activity: AgentActivity, waits_for_approval: Callable[[], Awaitable[bool]]
+) -> RunFailure:
+    """Leave out the start of a client, which on a busy machine can take longer than a shortened limit."""
+    trigger = Path(os.environ["PYTEST_SILENCE_TRIGGER"])
+    while not await asyncio.to_thread(trigger.exists):  # noqa: ASYNC110 - another process creates it
+        await asyncio.sleep(0.1)
+    await asyncio.to_thread(trigger.unlink)
+    return await wait_for_silence(activity, waits_for_approval)
+
+
 if __name__ == "__main__":
+    if "PYTEST_SILENCE_TRIGGER" in os.environ:
+        patch("claudebench.work.programs.runner.wait_for_silence", wait_for_silence_after_trigger).start()
     if "PYTEST_AS_CLAUDE" in os.environ:
         patch("claudebench.cli.commands.worker.wrap_command", ScriptedClaude).start()
         patch("claudebench.cli.commands.worker.require_guard").start()
