@@ -48,13 +48,10 @@ async def undo_setup(files: WorktreeDirectory) -> None:
     await asyncio.to_thread(_delete_reproducible, files, untracked)
 
 
-async def undo_interrupted_setup(files: WorktreeDirectory, task_files: list[str]) -> None:
+async def undo_interrupted_setup(files: WorktreeDirectory) -> None:
     """Delete what a killed setup has created, and restore what it has changed, so that neither counts as work."""
     await undo_setup(files)
-    listed = await files.list_files("--modified")
-    modified = {file.path for file in listed if file.is_modified and not file.is_submodule}
-    if paths := modified.difference(task_files):
-        await files.git.run("checkout-index", "--force", "-z", "--stdin", stdin=os.fsencode("\0".join(paths)))
+    await _restore_tracked_files(files)
 
 
 async def set_up_again(
@@ -65,14 +62,29 @@ async def set_up_again(
     on_output: Callable[[bytes], None],
 ) -> None:
     """Run the setup in a used worktree. It is only known to work in a new one, so after a failure it starts afresh."""
+
+    async def try_setup() -> None:
+        try:
+            await files.set_up(digest, included, task_files, on_output)
+        except SetupFailed:
+            await _restore_tracked_files(files)
+            raise
+
     try:
-        await files.set_up(digest, included, task_files, on_output)
+        await try_setup()
     except SetupFailed as error:
         if error.timed_out or any(map(files.has_markers, files.record.stale_manifests)):  # it would fail again
             raise
         on_output(STARTS_AFRESH)
         await undo_setup(files)
-        await files.set_up(digest, included, task_files, on_output)
+        await try_setup()
+
+
+async def _restore_tracked_files(files: WorktreeDirectory) -> None:
+    """Undo a setup's edits. The task's work is committed before each setup, so the index has all of it."""
+    listed = await files.list_files("--modified")
+    if paths := {file.path for file in listed if file.is_modified and not file.is_submodule}:
+        await files.git.run("checkout-index", "--force", "-z", "--stdin", stdin=os.fsencode("\0".join(paths)))
 
 
 def _select_unique(files: WorktreeDirectory, listed: list[ListedFile]) -> list[str]:

@@ -191,7 +191,7 @@ class Worktree:
             self.files.save(task_files=None)
         snapshot = await self._save_work()
         if self.files.record.task_files is not None:  # the next setup would take half a package for a whole one
-            await undo_interrupted_setup(self.files, self.files.record.task_files)
+            await undo_interrupted_setup(self.files)
         self.state.is_open_to_user |= is_for_user
         if self.files.has_switched_sandbox:  # what a sandbox has installed must not run outside it
             if not self.files.sandbox:

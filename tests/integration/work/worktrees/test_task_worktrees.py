@@ -520,6 +520,40 @@ async def test_a_setup_that_works_only_once_starts_afresh(shop: Path) -> None:
         act(worktree, 'test ! -e .venv/old; ls .venv vendor/a reports/x "$TMPDIR/notes"')
 
 
+async def test_a_killed_setup_leaves_the_agents_edit_as_it_was(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both agents and package managers write lock files."""
+    kill_before_cleanup(monkeypatch)
+    is_slow = shop.parent / "is-slow"
+    started = asyncio.Event()
+    commit_files(shop, {"lock": "old\n", "package.json": ""})
+    worktrees = await open_worktrees(shop, f"if rm {is_slow} 2>/dev/null; then echo half | tee lock; sleep 600; fi")
+    start = git(shop, "rev-parse", "HEAD")
+    async with worktrees.check_out(TASK, start, lambda _: started.set()) as worktree:
+        act(worktree, f"echo new >> lock; touch {is_slow}")
+        killed = asyncio.create_task(worktree.update(land(shop, {"package.json": "{}"})))
+        await started.wait()
+        killed.cancel()
+        await asyncio.wait([killed])
+
+    async with check_out(worktrees) as worktree:
+        assert (worktree.path / "lock").read_text() == "old\nnew\n"
+
+
+@pytest.mark.parametrize("failures", [1, 2])
+async def test_the_edits_of_a_failed_setup_are_no_work(shop: Path, failures: int) -> None:
+    """Its tracked files are restored, whether or not the second try passes."""
+    runs = shop.parent / "runs"
+    commit_files(shop, {"lock": "whole\n", "package.json": ""})
+    setup = f"test ! -e new || {{ echo >> {runs}; test $(wc -l < {runs}) -gt {failures}; }} || ! echo half > lock"
+    worktrees = Worktrees(await open_checkout(shop), Project(target="main", setup=setup, check="true"))
+    async with check_out(worktrees) as worktree:
+        act(worktree, "touch new")
+        await worktree.update(land(shop, {"package.json": "{}"}))
+
+        assert runs.read_text() == "\n\n"
+        assert (worktree.path / "lock").read_text() == "whole\n"
+
+
 async def test_a_failed_setup_stops_only_a_task_without_work(shop: Path) -> None:
     """A change that breaks the setup goes back to the agent, which could otherwise never fix it."""
     worktrees = await open_worktrees(shop, "touch half; grep a a || { echo broken; exit 1; }")
