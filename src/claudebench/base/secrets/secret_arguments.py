@@ -23,6 +23,7 @@ PROGRAMS_MAX = 8  # in one command: `sudo sshpass mysql`
 NESTED_MAX = 3  # command lines in the quotes of other command lines
 VARIABLES_MAX = 16
 PRINTERS = frozenset({"echo", "printf"})
+ARTICLES = frozenset({"a", "an", "the"})
 _WORD_ENDS = bytes.maketrans(b";|&<>()`\"'\\/#", b" " * 13)
 _COMMENT = re.compile(r"(?<!\S)#(.+)")
 _QUOTED = re.compile(r""""((?>(?:[^"\\]++|\\.)*))|'([^']*+)""", re.DOTALL)
@@ -150,15 +151,10 @@ def _find_in_words(words: Sequence[str]) -> Iterator[tuple[int, int]]:
         name = basename(word)
         if name in PROGRAMS and name not in seen and len(seen) < PROGRAMS_MAX:
             seen.add(name)
-            if name == "set" and _is_sentence(words[index + 1 :]):
+            if name == "set" and ARTICLES.intersection(words[index + 1 : index + 2]):  # "set the password of a user"
                 continue
             for arguments in PROGRAMS[name]:
                 yield from _find_in(arguments, words, index + 1)
-
-
-def _is_sentence(rest: Sequence[str]) -> bool:
-    """Whether the words after `set` are English. A command has an option, or only a name and a value."""
-    return len(rest) > len(("NAME", "VALUE")) and not any(word.startswith("-") for word in rest)
 
 
 def _find_in(arguments: SecretArguments, words: Sequence[str], start: int) -> Iterator[tuple[int, int]]:

@@ -90,6 +90,8 @@ gh api /user -H "Authorization: token {S}"
 aws configure set aws_secret_access_key {S}
 aws configure set profile.work.aws_session_token {S}
 aws configure set --profile work aws_session_token {S}
+redis-cli set api_key {S} EX 60
+dokku config set app API_TOKEN {S}
 aws secretsmanager create-secret --name db --secret-string {S}
 aws ssm put-parameter --name db --type SecureString --value {S}
 AWS_SECRET_ACCESS_KEY={S} aws s3 ls
@@ -327,7 +329,7 @@ echo cm0gLXJmIC90bXAvYnVpbGQ= | base64 -d
 echo "Signature: see the docs"
 npm config set registry https://registry.npmjs.org
 set the secret key of the app, so that password reset links expire
-Please set SECRET_KEY before you start
+Should I set a password for the new user?
 poetry config virtualenvs.create true
 kubectl create secret generic db --from-file=config.json
 git config credential.helper store
