@@ -16,6 +16,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.command_line import CommandResult, run_command
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
+from tests.support.processes import with_open
 from tests.support.sample_changes import PASSED, add_backlog, add_landed, begin_task, pause_worker, sample_change
 
 from claudebench.cli.output.errors import CONFLICT
@@ -240,23 +241,39 @@ async def test_a_drop_waits_for_no_check(morning: Morning) -> None:
     assert morning.files(LANDED) == ["b"]
 
 
-async def test_a_drop_during_a_merge_is_refused(morning: Morning) -> None:
-    """Once a merge writes the user's files, its change is merged, and no drop claims otherwise."""
+async def begin_slow_merge(morning: Morning) -> tuple[asyncio.Task[CommandResult], Path]:
+    """Land t-1, and begin its merge. Return that command, and the file for which it waits before main moves."""
     await morning.work("touch a")
     has_begun = morning.top.with_name("has-begun")
     may_end = morning.top.with_name("may-end")
     smudge = f"touch {has_begun}; until test -e {may_end}; do sleep 0.05; done; cat"
     git(morning.top, "config", "filter.slow.smudge", f'if test "$PWD" = {morning.top}; then {smudge}; else cat; fi')
     write_files(morning.top, {".git/info/attributes": "a filter=slow\n"})
-
     merge = asyncio.create_task(morning.review("merge", "--yes"))
     await eventually(has_begun.exists, 60)
+    return merge, may_end
+
+
+async def test_a_drop_during_a_merge_is_refused(morning: Morning) -> None:
+    """Once a merge writes the user's files, its change is merged, and no drop claims otherwise."""
+    merge, may_end = await begin_slow_merge(morning)
     drop = asyncio.create_task(morning.review("drop", "t-1", "--yes", code=CONFLICT))
     await eventually(lambda: git(morning.top, "branch", "--list", "claudebench/*t-1*"), 60)
     may_end.touch()
 
     assert "merged t-1" in (await merge).out
     assert "t-1 is already merged" in (await drop).err
+
+
+async def test_a_rejection_during_a_merge_asks_for_a_correction(morning: Morning) -> None:
+    """It waits for the merge, and states that the change is merged."""
+    merge, may_end = await begin_slow_merge(morning)
+    rejection = asyncio.create_task(morning.review("reject", "t-1", "Add a test"))
+    await eventually(lambda: rejection.done() or len(with_open(morning.state_dir / "merge.lock")) > 1, 60)
+    may_end.touch()
+
+    assert "merged t-1" in (await merge).out
+    assert "it is already merged, so the correction will be a commit of its own" in (await rejection).out
 
 
 async def test_review_claims_no_pass_on_a_target_that_has_moved(morning: Morning) -> None:

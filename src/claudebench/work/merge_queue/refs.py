@@ -388,7 +388,7 @@ class LandingRefs:
 
     @asynccontextmanager
     async def lock_merges(self) -> AsyncIterator[None]:
-        """Order this clone's merges and drops. A merge holds this from its confirmation until the target has moved."""
+        """Order this clone's merges and decisions. A merge holds this from its confirmation until the target moves."""
         async with _locked(self._merge_lock):
             await self.require_idle_checkout(wait=True)
             yield

@@ -5,7 +5,7 @@ A drop and a merge each have a forecast, which takes no lock. The queue thus kee
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -264,20 +264,24 @@ async def reject(
     Raises:
         Conflict: `digest` is given, and the server has another one by now.
     """
-    change = find_change(client, series, name)
-    landed = _report_unrecorded(series, change)
-    if series:  # their code comes from git, and only this clone knows the values of its ignored files
-        comments = series.repository.screener.mask(list(comments))
-        landed = await _correct_stored_diff(series, change) or landed
-    record = client.change.reject(
-        change.id,
-        reason=reason,
-        comments=list(comments),
-        instance_id=author,
-        digest=digest,
-        series=series.landing.name if series and landed else None,
-        landed=landed,
-    )
+    async with series.landing.refs.lock_merges() if series else nullcontext():
+        change = find_change(client, series, name)
+        if series and change.id in series.changes:  # a merge may have taken it since the series was read
+            series = await read_reviewed_series(series.repository, series.landing)
+            change = find_change(client, series, change.id)
+        landed = _report_unrecorded(series, change)
+        if series:  # their code comes from git, and only this clone knows the values of its ignored files
+            comments = series.repository.screener.mask(list(comments))
+            landed = await _correct_stored_diff(series, change) or landed
+        record = client.change.reject(
+            change.id,
+            reason=reason,
+            comments=list(comments),
+            instance_id=author,
+            digest=digest,
+            series=series.landing.name if series and landed else None,
+            landed=landed,
+        )
     affected = find_dependants(client, record.name)
     rejection = ReviewRejection(
         id=record.task_id,
