@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.clients.agents import shell, tool
 from tests.clients.test_terminals import SCREENS
+from tests.support.terminal import AGENT_REACTS_WITHIN_S
 
 from claudebench.testing import eventually, serve
 
@@ -74,7 +75,7 @@ async def test_an_answer_is_passed_on_after_the_users_yes(agent: str, user: User
 
                 await eventually(has_answered)
             else:
-                (question,) = await eventually(list_questions)
+                (question,) = await eventually(list_questions, AGENT_REACTS_WITHIN_S)
                 assert await is_asking()
                 await client.call("approval.answer", id=question["id"], decision="allow")
             await eventually(lambda: api.results)
