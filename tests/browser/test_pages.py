@@ -116,7 +116,7 @@ async def test_a_page_is_accessible_in_both_themes_at_each_width(view: Page) -> 
 async def test_tab_reaches_every_control_in_their_order(view: Page) -> None:
     """The Tab key visits each control once, in the order of the page, and shows where the focus is."""
     await view.set_viewport_size({"width": WIDE, "height": 900})
-    count = await view.evaluate(
+    controls = await view.evaluate(
         """(selector) => {
           const all = [...document.querySelectorAll(selector)].filter((each) =>
             each.checkVisibility({ visibilityProperty: true }) && !each.disabled && each.tabIndex >= 0);
@@ -127,11 +127,13 @@ async def test_tab_reaches_every_control_in_their_order(view: Page) -> None:
             const isShown = getComputedStyle(target).outlineStyle !== "none" || target.closest(".search");
             visited.push(isShown ? Number(target.dataset.place) : target.outerHTML);
           });
-          return all.length;
+          return all.map((control) => control.outerHTML);
         }""",
         TABBABLE,
     )
-    for _ in range(count - 1):
+    for _ in range(len(controls) - 1):
         await view.keyboard.press("Tab")
 
-    assert await view.evaluate("visited") == list(range(1, count))
+    visited = await view.evaluate("visited")
+    places = list(range(1, len(controls)))
+    assert visited == places, f"skipped: {[controls[place] for place in places if place not in visited]}"
