@@ -10,6 +10,7 @@ from tests.clients.oauth_server import NEW_REFRESH, OLD_ACCESS, OLD_REFRESH, ser
 from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository, write_files
+from tests.support.terminal import AGENT_REACTS_WITHIN_S
 
 from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
@@ -65,7 +66,7 @@ async def test_the_user_gets_the_refreshed_login(agent: str, user: User, server:
             if agent in USES_SCRIPTED_MODEL:
                 await read_until(worker, "this run: ")
                 assert len(api.model_names) >= 2
-            await eventually(lambda: oauth.refreshes)
+            await eventually(lambda: oauth.refreshes, AGENT_REACTS_WITHIN_S)
             valid_token = OLD_REFRESH if agent == "gemini" else NEW_REFRESH  # Google's does not change
             await eventually(lambda: valid_token in (user.home / name).read_text())
 

@@ -11,7 +11,7 @@ from tests.clients.agents import AGENTS, DANGEROUS, shell
 from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_chosen_models import MODELS
 from tests.integration.repositories import git, scratch_repository
-from tests.support.terminal import open_terminal
+from tests.support.terminal import AGENT_REACTS_WITHIN_S, open_terminal
 
 from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
@@ -74,7 +74,7 @@ async def test_the_user_continues_a_running_conversation(agent: str, user: User,
     unattended = (shell(agent, "touch first-half"), shell(agent, "touch begun; tail -f /dev/null"))
     with ScriptedApi(unattended) as api:
         async with user.start_preset(agent, api, "--check", "true", model=provider + model) as worker:
-            await eventually((worktree / "begun").exists)
+            await eventually((worktree / "begun").exists, AGENT_REACTS_WITHIN_S)
             variables = user.preset_environment(agent, api)
             async with open_terminal(TAKEOVER, variables, user.repository, columns=160, rows=80) as terminal:
                 worker_output, _ = await worker.process.communicate()
