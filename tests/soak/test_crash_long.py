@@ -13,6 +13,7 @@ import pytest
 from tests.integration.core.fleet.test_liveness import Beating, elapsed
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 
+from claudebench.base.machine.lock_file import read_lock_file
 from claudebench.testing import eventually
 from claudebench.testing.server import wait_until_healthy
 
@@ -37,9 +38,10 @@ async def kill_store(server: Server) -> None:
     server.kill_store()
 
     def is_back() -> bool:
-        with suppress(TypeError):
-            return server.store_pid != store
-        return False
+        # The server is rewriting this file, and only its first line is valid meanwhile.
+        with (server.data_dir / "lock").open() as lock:
+            current = read_lock_file(lock.fileno()).get("store")
+        return bool(current and current["pid"] != store)
 
     await eventually(is_back)
 
