@@ -335,10 +335,10 @@ async def test_a_requested_preview_shows_why_it_has_ended(backlog: Backlog) -> N
 
     async with running_review(backlog, "show", "--web") as executor:
         await _request(backlog, "t-1")
-        assert "no run command is saved" in (await _wait_for(backlog, "t-1", "problem"))["problem"]
+        assert "no run command is saved" in (await _wait_for(backlog, "t-1", "state", "ended"))["problem"]
         configure(backlog, run="echo no database; exit 3")
         await _request(backlog, "t-1")
-        status = await _wait_for(backlog, "t-1", "problem")
+        status = await _wait_for(backlog, "t-1", "state", "ended")
         assert status["problem"].endswith("exited with 3")
         assert status["log"] == "no database\n"
         configure(backlog, run=SERVE)
