@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal
 
 import pytest
@@ -68,6 +69,8 @@ async def view(
 ) -> AsyncIterator[Page]:
     """Each page once. It does not change during the tests, because its updates are paused."""
     async with open_page(browser, backlog if request.param in BACKLOG_PAGES else team, signed_in) as opened:
+        # After three seconds without a reply, even a paused page shows a notice with a button.
+        await opened.clock.set_fixed_time(datetime.now(UTC))
         await opened.goto(request.param)
         await expect(opened.get_by_text("Loading the diff")).to_be_hidden()
         await opened.locator("[data-do=pause]").click()
