@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.clients.agents import MODULES, OLDEST_MODULES, User
+from tests.support.timeouts import PATIENT_BUDGETS
 
 from claudebench.testing import serve
 
@@ -32,7 +33,7 @@ def modules() -> Path:
 async def server(tmp_path: Path) -> AsyncIterator[Server]:
     """A server that refuses calls at once if nobody has approved them."""
     waits = {"CLAUDEBENCH_APPROVAL_WAIT": "0", "CLAUDEBENCH_DIALOG_AFTER": "0"}
-    async with serve(tmp_path / "data", env=waits) as running:
+    async with serve(tmp_path / "data", env=waits | PATIENT_BUDGETS) as running:
         yield running
 
 
