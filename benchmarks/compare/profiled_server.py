@@ -15,6 +15,7 @@ import os
 import runpy
 import signal
 import sys
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -68,6 +69,13 @@ def script_titles() -> dict[str, str]:
     return {}
 
 
+def cancel_forced_exit() -> None:
+    """Cancel the timer that ends a stopped server's process, because writing the profile can take longer."""
+    for thread in threading.enumerate():
+        if isinstance(thread, threading.Timer):
+            thread.cancel()
+
+
 def main() -> None:
     file = Path(sys.argv.pop(1))
     profile = CpuProfile()
@@ -75,6 +83,7 @@ def main() -> None:
     try:
         runpy.run_module("claudebench", run_name="__main__", alter_sys=True)
     finally:
+        cancel_forced_exit()
         signal.setitimer(signal.ITIMER_PROF, 0)
         file.write_text(json.dumps({"samples": profile.samples, "scripts": script_titles()}), encoding="utf-8")
 
