@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 KEYS = 40
 WRITE_EVERY_S = 0.01
+BACKLOG_MAX = 200  # on a busy machine, the handlers can be slower than the writer
 WITHIN_S = 30.0
 LEASE_MS = 2_000
 STEPS = tuple(f"{when} {script.name}" for script in (BEGIN, SWITCH, COMPLETE) for when in ("before", "after"))
@@ -56,8 +57,14 @@ class EventWriter:
     async def _is_counted(self) -> bool:
         return len({position for _, position, _ in await self.effects()}) >= len(self.written)
 
+    async def _is_backlog_short(self) -> bool:
+        key = consumer_worker.history_of(self.processes.workspace, "all")
+        handled: int = await self.processes.observer.connection.command("LLEN", key)
+        return len(self.written) - handled < BACKLOG_MAX
+
     async def _write(self) -> None:
         while not self.is_over:
+            await eventually(self._is_backlog_short)
             subject = f"k{len(self.written) % KEYS}"
             self.written.append(await self.processes.observer.emit(self.processes.workspace, subject, COUNTED))
             await asyncio.sleep(WRITE_EVERY_S)
